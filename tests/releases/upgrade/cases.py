@@ -9,6 +9,8 @@ AMOUNT = "4711"
 
 JSON = '{"to": "Zoë", "amount": 4711, "rates": [1.50, 1e3, -0.0, null, true], "more": {"b": {}, "a": []}, "sent_at": 1}'
 FORM = {"body": "to=Zo%C3%AB+B&amount=4711&tag=b&tag=a&sent_at=", "content_type": "application/x-www-form-urlencoded"}
+LARGE_JSON = {"body": json.dumps({"text": "x" * 300 * 1024, "amount": 4711})}
+LARGE_FORM = FORM | {"body": f"text={'x' * 1100 * 1024}&amount=4711"}
 MULTIPART = {
     "body": '--cut\r\nContent-Disposition: form-data; name="to"\r\n\r\nZoë\r\n'
     '--cut\r\nContent-Disposition: form-data; name="bill"; filename="bill.txt"\r\nContent-Type: text/plain\r\n\r\n'
@@ -26,8 +28,9 @@ SEALED = [request("user-without-a-row", "/token/")] + [
     for kind in KINDS
     for name, path, content in [
         ("json", "default/", {}),
-        ("large-json", "default/", {"body": json.dumps({"text": "x" * 300 * 1024, "amount": 4711})}),
+        ("large-json", "default/", LARGE_JSON),
         ("form", "default/", FORM),
+        ("large-form", "default/", LARGE_FORM),
         ("multipart", "default/", MULTIPART),
         ("refusal", "default/?refuse=1", {}),
         ("url-arguments", "default/7/caf%C3%A9/0b0e7a52-6c1f-4d0a-9a55-3f1c2d4e5f60/", {}),
@@ -40,6 +43,17 @@ SEALED = [request("user-without-a-row", "/token/")] + [
         ("finished-operation", "phased/", {}),
     ]
 ]
+
+# Their key alone names the event, so a changed body is no other request.
+DELIVERIES = [
+    request(f"{kind}-{name}-{size}", f"/{kind}/{name}/", **content)
+    for kind in KINDS
+    for name in ("webhook", "subscription")
+    for size, content in [("small", {}), ("large", LARGE_JSON)]
+]
+
+# For a worker with ENCRYPTION_KEYS. One kind of view is enough, because both store alike.
+ENCRYPTED = [case | {"key": f"encrypted-{case['key']}"} for case in SEALED + DELIVERIES if "/drf/" in case["path"]]
 
 FUNCTIONS = ["invoice", "lookalike"]
 

@@ -31,7 +31,7 @@ def folder(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def release(folder, request):
-    """Returns the code of a format by its number, or that of the "latest" release."""
+    """Returns the code of a format by its number, or that of a release by its version or as "latest"."""
 
     @cache
     def code(number):
@@ -39,7 +39,7 @@ def release(folder, request):
             pytest.skip("format 1 did not support MariaDB")
         if number in (1, 2, 3) and is_mysql(request.config):
             pytest.skip("formats 1 to 3 did not support MySQL")
-        commit = LATEST_RELEASE if number == "latest" else FORMATS[number]
+        commit = {**FORMATS, **RELEASES, "latest": LATEST_RELEASE}[number]
         try:
             return export(commit, folder / f"format-{number}")
         except RuntimeError as error:
@@ -60,7 +60,7 @@ def fresh_schema(folder):
 @pytest.fixture(scope="module")
 def from_format_1(release, folder):
     with scratch_database(folder) as database:
-        upgrade = _fill(release(1), database, folder, functions=[])
+        upgrade = _fill(release(1), database, folder, functions=[], encrypts=False)
         with running(release(1), database, folder) as old:
             upgrade.counts_before = old.ask("counts")
         with running(ROOT, database, folder) as upgrade.new:
@@ -70,7 +70,7 @@ def from_format_1(release, folder):
 
 @pytest.fixture(scope="module")
 def from_format_2(release, folder):
-    yield from _deploy_beside(release(2), folder, cases.FUNCTIONS)
+    yield from _deploy_beside(release(2), folder, cases.FUNCTIONS, encrypts=False)
 
 
 @pytest.fixture(scope="module")
@@ -109,15 +109,21 @@ def since_format_2(request):
     return request.getfixturevalue(request.param)
 
 
+@pytest.fixture(params=name_fixtures(number for number in FORMATS if number >= 3))
+def since_format_3(request):
+    """For what was stored under ENCRYPTION_KEYS."""
+    return request.getfixturevalue(request.param)
+
+
 @pytest.fixture(params=name_fixtures(DEPLOYED_FORMATS))
 def rolling(request):
     return request.getfixturevalue(request.param)
 
 
-def _deploy_beside(code, folder, functions):
+def _deploy_beside(code, folder, functions, *, encrypts=True):
     """A rolling deployment: ``old`` has served before the migration, and keeps its connection."""
     with scratch_database(folder) as database:
-        upgrade = _fill(code, database, folder, functions)
+        upgrade = _fill(code, database, folder, functions, encrypts=encrypts)
         with running(code, database, folder) as upgrade.old, running(ROOT, database, folder) as upgrade.new:
             upgrade.counts_before = upgrade.old.ask("counts")
             # No earlier request went to this endpoint, so the counts that were read stay as they are.
@@ -134,7 +140,7 @@ def upgrade(request):
     print(upgrade.new.log.read_text()[said:])
 
 
-def _fill(code, database, folder, functions):
+def _fill(code, database, folder, functions, *, encrypts):
     """Store the cases. The worker writes its counts when it ends."""
     with running(code, database, folder) as old:
         old.ask("install")
@@ -142,7 +148,10 @@ def _fill(code, database, folder, functions):
             for request in requests:
                 assert old.ask("post_and_die", step=step, **request) == -signal.SIGKILL, old.log.read_text()
         assert old.ask("age_claims") == len(cases.STALE_CLAIMS + cases.STOPPED_OPERATIONS)
-        answers = {request["key"]: old.ask("post", **request) for request in cases.SEALED}
+        answers = {request["key"]: old.ask("post", **request) for request in cases.SEALED + cases.DELIVERIES}
+        if encrypts:
+            with old.encrypting():
+                answers |= {request["key"]: old.ask("post", **request) for request in cases.ENCRYPTED}
         for key, answer in answers.items():
             assert answer["status"] == (402 if "refusal" in key else 201), old.log.read_text()
         return SimpleNamespace(

@@ -13,12 +13,15 @@ import pytest
 from django.db import connection
 
 from django_idempotency.core.errors import StoreUnavailable
-from tests.support.repository.releases import RELEASES, ROOT, export
+from django_idempotency.core.fingerprint import KEYED_SCHEME
+from tests.support.repository.releases import ROOT
 
 from . import cases
 from .workers import running, scratch_database
 
 pytestmark = pytest.mark.wide
+
+UNAVAILABLE = {"refused": StoreUnavailable.slug}
 
 each_sealed = pytest.mark.parametrize("case", cases.SEALED, ids=lambda case: case["key"])
 each_function = pytest.mark.parametrize("name", cases.FUNCTIONS)
@@ -40,6 +43,11 @@ def runs(worker, key):
     return len(worker.ask("effects_of", key=key).get("run", []))
 
 
+def assert_replayed(upgrade, case):
+    assert upgrade.new.ask("post", **case) == replay_of(upgrade.answers[case["key"]])
+    assert upgrade.new.ask("effects_of", key=case["key"]) == upgrade.effects[case["key"]]
+
+
 @pytest.fixture(params=["old first", "new first"])
 def pair(request, rolling):
     """Two workers of a rolling deployment, and a key that no other test uses."""
@@ -53,6 +61,28 @@ def test_an_old_record_is_replayed_byte_for_byte_and_refuses_a_changed_body(upgr
     assert upgrade.new.ask("post", **case) == replay_of(upgrade.answers[case["key"]])
     assert upgrade.new.ask("post", **changed(case))["status"] == 422
     assert upgrade.new.ask("effects_of", key=case["key"]) == upgrade.effects[case["key"]]
+
+
+def test_an_old_delivery_of_a_webhook_is_not_handled_again(upgrade, subtests):
+    for case in cases.DELIVERIES:
+        with subtests.test(case["key"]):
+            assert_replayed(upgrade, case)
+
+
+def test_old_records_are_replayed_after_encryption_keys_are_added(upgrade, subtests):
+    with upgrade.new.encrypting():
+        for case in cases.SEALED + cases.DELIVERIES:
+            with subtests.test(case["key"]):
+                assert_replayed(upgrade, case)
+
+
+def test_old_encrypted_records_are_replayed(since_format_3, subtests):
+    new = since_format_3.new
+    assert new.ask("list_schemes", keys=[case["key"] for case in cases.ENCRYPTED]) == [KEYED_SCHEME]
+    with new.encrypting():
+        for case in cases.ENCRYPTED:
+            with subtests.test(case["key"]):
+                assert_replayed(since_format_3, case)
 
 
 @each_function
@@ -110,47 +140,38 @@ def test_a_release_still_replays_its_records_after_the_migration(rolling, case):
     assert rolling.old.ask("post", **case) == replay_of(rolling.answers[case["key"]])
 
 
-@each_sealed
-def test_old_and_new_workers_replay_each_others_responses(pair, rolling, case):
-    first, second, key = pair
-    is_large = case["key"].endswith("large-json")
-    status, case = rolling.answers[case["key"]]["status"], case | {"key": key}
-    answer = first.ask("post", **case)
-    effects = first.ask("effects_of", key=key)
-    assert (answer["status"], answer["replayed"]) == (status, False)
-    if is_large and second is rolling.old:  # It would compare the bytes, so it must leave the retry to a new worker.
-        assert [second.ask("post", **each)["status"] for each in (case, changed(case))] == [503, 503]
-        second = first
-    assert second.ask("post", **case) == replay_of(answer)
-    assert second.ask("post", **changed(case))["status"] == 422
-    assert second.ask("effects_of", key=key) == effects
+def test_a_new_worker_replays_what_an_old_one_stores_after_the_migration(rolling, subtests):
+    for case in cases.SEALED + cases.DELIVERIES:
+        with subtests.test(case["key"]):
+            later = case | {"key": f"later-{case['key']}"}
+            answer = rolling.old.ask("post", **later)
+            effects = rolling.old.ask("effects_of", key=later["key"])
+            assert (answer["status"], answer["replayed"]) == (rolling.answers[case["key"]]["status"], False)
+            assert rolling.new.ask("post", **later) == replay_of(answer)
+            assert rolling.new.ask("effects_of", key=later["key"]) == effects
 
 
-@pytest.mark.full
-def test_a_large_body_with_a_keyed_fingerprint_gets_no_422_beside_release_0_9(folder, monkeypatch):
-    monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
-    fields = {"text": "x" * 300 * 1024, "amount": 4711}
-    of_old, of_new = (cases.request(key, "/drf/default/", json.dumps(fields)) for key in ("of-old", "of-new"))
-    with (
-        scratch_database(folder) as database,
-        running(export(RELEASES["0.9.0"], folder / "0.9.0"), database, folder) as old,
-        running(ROOT, database, folder) as new,
-    ):
-        new.ask("install")
-        answer = old.ask("post", **of_old)
-        assert new.ask("post", **of_old) == replay_of(answer)
-        answer = new.ask("post", **of_new)
-        assert old.ask("post", **of_new)["status"] == 503
-        assert new.ask("post", **of_new | {"body": json.dumps(fields, sort_keys=True)}) == replay_of(answer)
+def test_an_old_worker_leaves_the_retry_of_a_new_request_to_new_workers(rolling, subtests):
+    # Format 2 has no hooks, so it would look for the record of a subscription in another scope.
+    for case in cases.SEALED + [each for each in cases.DELIVERIES if "/webhook/" in each["path"]]:
+        with subtests.test(case["key"]):
+            new_case = case | {"key": f"new-{case['key']}"}
+            answer = rolling.new.ask("post", **new_case)
+            effects = rolling.new.ask("effects_of", key=new_case["key"])
+            assert (answer["status"], answer["replayed"]) == (rolling.answers[case["key"]]["status"], False)
+            assert rolling.old.ask("post", **new_case)["status"] == 503
+            assert rolling.new.ask("post", **new_case) == replay_of(answer)
+            assert rolling.new.ask("effects_of", key=new_case["key"]) == effects
 
 
 @each_function
-def test_old_and_new_workers_return_each_others_results(pair, name):
+def test_of_old_and_new_workers_only_the_first_runs_a_function(pair, rolling, name):
     first, second, key = pair
-    result = first.ask("call", function=name, intent=key, amount=1)
+    call = {"function": name, "intent": key, "amount": 1}
+    result = first.ask("call", **call)
     assert "returned" in result
-    assert second.ask("call", function=name, intent=key, amount=1) == result
-    assert runs(second, key) == 1
+    assert second.ask("call", **call) == (result if second is rolling.new else UNAVAILABLE)
+    assert (rolling.new.ask("call", **call), runs(second, key)) == (result, 1)
 
 
 def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(since_format_2):
@@ -158,8 +179,8 @@ def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(since_for
     assert result == since_format_2.results["lookalike"]
 
 
-def test_old_and_new_workers_resume_with_json_that_looks_like_typed_values(pair):
-    first, second, key = pair
+def test_a_new_worker_resumes_with_old_json_that_looks_like_typed_values(rolling):
+    first, second, key = rolling.old, rolling.new, "resumed"
     assert first.ask("call", function="fails_once", intent=key) == {"refused": "outcome-unknown"}
     parameter, result = literal_eval(literal_eval(second.ask("call", function="fails_once", intent=key)["returned"]))
     assert parameter == result == literal_eval(first.ask("call", function="lookalike", intent=key)["returned"])
@@ -167,8 +188,7 @@ def test_old_and_new_workers_resume_with_json_that_looks_like_typed_values(pair)
 
 def test_format_2_refuses_a_typed_result(from_format_2):
     assert from_format_2.new.ask("call", function="fee", intent="fee") == {"returned": "Decimal('0.30')"}
-    with pytest.raises(AssertionError, match="JSONDecodeError"):
-        from_format_2.old.ask("call", function="fee", intent="fee")
+    assert from_format_2.old.ask("call", function="fee", intent="fee") == UNAVAILABLE
     assert runs(from_format_2.new, "fee") == 1
 
 
@@ -183,14 +203,16 @@ def test_format_2_leaves_an_operation_with_typed_values_to_new_workers(from_form
 
 @on_postgresql
 @pytest.mark.parametrize(("policy", "step"), [("impatient", "run"), ("leased", "run"), ("phased", "authorise")])
-def test_old_and_new_workers_respect_each_others_claims(pair, policy, step):
+def test_old_and_new_workers_respect_each_others_claims(pair, rolling, policy, step):
     first, second, key = pair
     case = cases.request(key, f"/drf/{policy}/")
     assert first.ask("post", pause_in=step, **case) == "paused"
     duplicate = second.ask("post", **case)
     answer = first.ask("go on")
-    assert (answer["status"], duplicate["status"]) == (201, 409)
-    assert second.ask("post", **case) == replay_of(answer)
+    # In ATOMIC mode, a duplicate meets only the lock, and no fingerprint that it cannot compare.
+    refusal = 503 if second is rolling.old and policy != "impatient" else 409
+    assert (answer["status"], duplicate["status"]) == (201, refusal)
+    assert rolling.new.ask("post", **case) == replay_of(answer)
     assert len(second.ask("effects_of", key=key)[step]) == 1
 
 
@@ -204,7 +226,7 @@ def test_old_and_new_workers_that_race_for_a_key_run_it_once(pair, policy):
             worker.send("post", **case)
         won, lost = sorted((worker.receive() for worker in workers), key=lambda it: (it["status"], it["replayed"]))
         assert (won["status"], won["replayed"]) == (201, False)
-        assert lost == replay_of(won) or lost["status"] == 409
+        assert lost == replay_of(won) or lost["status"] in (409, 503)
         assert runs(workers[0], case["key"]) == 1
 
 
@@ -229,7 +251,7 @@ def test_workers_on_both_paths_and_of_format_3_that_race_for_a_key_run_it_once(f
                 first.send("go on")
             won, *lost = sorted((each[0].receive() for each in order), key=lambda it: (it["status"], it["replayed"]))
             assert (won["status"], won["replayed"]) == (201, False)
-            assert all(each == replay_of(won) or each["status"] == 409 for each in lost)
+            assert all(each == replay_of(won) or each["status"] in (409, 503) for each in lost)
             assert runs(first, case["key"]) == 1
             assert case["key"] not in first.ask("in_flight")
 
@@ -355,7 +377,6 @@ def test_calls_that_format_4_leaves_before_and_after_the_migration_are_answered_
             assert new.ask("in_flight") == []
 
 
-@pytest.mark.parametrize("rolling", ["from_format_2", "from_format_3"], indirect=True)
 def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     call = {"function": "busy_bank", "intent": "busy"}
     assert rolling.new.ask("call", **call) == {"refused": "outcome-unknown"}
@@ -365,12 +386,11 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
 
 
 @since_format_4
-def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
-    first, second, key = pair
-    call = {"function": "busy_bank", "intent": key}
-    assert first.ask("call", **call) == {"refused": "outcome-unknown"}
-    first.ask("age_claims")
-    assert "returned" in second.ask("call", **call)
+def test_a_new_worker_finishes_an_old_call_that_was_not_executed(rolling):
+    call = {"function": "busy_bank", "intent": "busy-before"}
+    assert rolling.old.ask("call", **call) == {"refused": "outcome-unknown"}
+    rolling.old.ask("age_claims")
+    assert "returned" in rolling.new.ask("call", **call)
 
 
 @since_format_4
@@ -454,9 +474,7 @@ def test_an_etag_that_format_6_has_reserved_is_refused_until_a_sweeper_raises_th
 
 
 @pytest.mark.full
-def test_format_5_continues_an_operation_with_a_reserved_etag_in_a_retry_but_not_in_a_sweep(
-    release, folder, monkeypatch
-):
+def test_format_5_leaves_an_operation_with_a_reserved_etag_to_new_workers(release, folder, monkeypatch):
     monkeypatch.setenv("SHOP_URLS", "shop.reserved")
     with scratch_database(folder) as database, running(ROOT, database, folder) as new:
         new.ask("install")
@@ -466,17 +484,17 @@ def test_format_5_continues_an_operation_with_a_reserved_etag_in_a_retry_but_not
             old.ask("sweep")
             assert old.ask("effects_of", key="reserved") == effects
             old.ask("age_claims")
-            answer = old.ask("post", **case)
+            assert old.ask("post", **case)["status"] == 503
+            answer = new.ask("post", **case)
             assert (answer["status"], answer["replayed"]) == (201, False)
-            assert new.ask("order_version") == 1
+            assert new.ask("order_version") == 2
 
 
-@pytest.mark.parametrize("finisher", ["old", "new"])
-def test_old_and_new_workers_finish_and_replay_an_operation_whose_call_was_given_up(from_latest_release, finisher):
-    call = {"function": "gives_up", "intent": f"given-up-{finisher}"}
+def test_an_old_worker_leaves_an_operation_whose_call_was_given_up_to_new_ones(from_latest_release):
+    old, new, call = from_latest_release.old, from_latest_release.new, {"function": "gives_up", "intent": "given-up"}
     for _ in range(2):
-        assert from_latest_release.new.ask("call", **call) == {"refused": "outcome-unknown"}
-        from_latest_release.new.ask("age_claims")
-    for name in (finisher, "old", "new"):
-        assert getattr(from_latest_release, name).ask("call", **call) == {"returned": "'declined'"}
-    assert runs(from_latest_release.new, call["intent"]) == 2
+        assert new.ask("call", **call) == {"refused": "outcome-unknown"}
+        new.ask("age_claims")
+    assert old.ask("call", **call) == UNAVAILABLE
+    assert new.ask("call", **call) == new.ask("call", **call) == {"returned": "'declined'"}
+    assert runs(new, "given-up") == 2

@@ -50,6 +50,15 @@ class Worker:
         self.send(command, **arguments)
         return self.receive()
 
+    @contextmanager
+    def encrypting(self, is_on=True):
+        """Give the worker ENCRYPTION_KEYS for a while."""
+        self.ask("set_encryption_keys", keys=["k" * 32] if is_on else [])
+        try:
+            yield
+        finally:
+            self.ask("set_encryption_keys", keys=[])
+
 
 @contextmanager
 def running(code, database, folder):

@@ -1,12 +1,15 @@
 """What a test can ask of a worker."""
 
 import os
+from contextlib import ExitStack
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
 from unittest.mock import patch
+from uuid import UUID
 
 from django.apps import apps
+from django.conf import settings
 from django.contrib.auth.models import User
 from django.core.management import call_command
 from django.db import connection
@@ -20,9 +23,17 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount
 from . import effects, schema
 from .operations import pay
 
+_overrides = ExitStack()
+
 
 def source():
     return django_idempotency.__file__
+
+
+def set_encryption_keys(keys):
+    _overrides.close()
+    if keys:
+        _overrides.enter_context(override_settings(IDEMPOTENCY=settings.IDEMPOTENCY | {"ENCRYPTION_KEYS": keys}))
 
 
 def migrate():
@@ -45,6 +56,10 @@ def sync_without_migrations(with_row=False):
 
 def sweep():
     call_command("idempotency", "sweep")
+
+
+def prune():
+    call_command("idempotency", "prune")
 
 
 def answer(derived_key):
@@ -86,13 +101,14 @@ def count_tasks():
 
 def add_order():
     model = import_module("shop.reserved").Order
-    with connection.schema_editor() as editor:
-        editor.create_model(model)
+    if model._meta.db_table not in connection.introspection.table_names():
+        with connection.schema_editor() as editor:
+            editor.create_model(model)
     return model.objects.create().pk
 
 
 def order_version():
-    return import_module("shop.reserved").Order.objects.get().version
+    return import_module("shop.reserved").Order.objects.latest("pk").version
 
 
 def install():
@@ -189,6 +205,25 @@ def in_flight():
 
 def effects_of(key):
     return effects.of(key)
+
+
+def list_schemes(keys):
+    return sorted(set(IdempotencyKey.objects.filter(key__in=keys).values_list("fingerprint_scheme", flat=True)))
+
+
+def plant_secrets(pin):
+    return import_module("shop.planting").plant(_client(), pin)
+
+
+def dump():
+    """Return every value of every table, in hex."""
+    values = []
+    with connection.cursor() as cursor:
+        for table in connection.introspection.table_names():
+            cursor.execute(f"SELECT * FROM {connection.ops.quote_name(table)}")
+            values += [value for row in cursor.fetchall() for value in row]
+    values = [each.hex if isinstance(each, UUID) else each for each in values]
+    return [(each if isinstance(each, bytes | memoryview) else str(each).encode()).hex() for each in values]
 
 
 def describe():

@@ -41,7 +41,8 @@ def run(message):
     """Run the task as a Celery worker does. An eager task would not report to the outbox."""
     headers = message["headers"]
     arguments, keywords, _ = loads(message["body"])
-    trace_task(remind, headers["id"], arguments, keywords, request=headers | {"called_directly": False}, app=app)
+    request = headers | {"called_directly": False, "args": arguments, "kwargs": keywords}
+    trace_task(remind, headers["id"], arguments, keywords, request=request, app=app)
 
 
 def _receive():

@@ -1,4 +1,4 @@
-"""URLs with an action whose operation reserves the ETag, from format 6 on."""
+"""All URLs, and an action whose operation reserves the ETag, from format 6 on."""
 
 from django.db import models
 from rest_framework.decorators import action
@@ -9,6 +9,8 @@ from rest_framework.viewsets import GenericViewSet
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 
+from . import urls
+from .effects import note
 from .operations import pay
 
 
@@ -27,6 +29,16 @@ class Orders(IdempotencyMixin, PreconditionMixin, GenericViewSet):
         return Response(answer.data, status=answer.status)
 
 
+class Edits(IdempotencyMixin, PreconditionMixin, GenericViewSet):
+    queryset = Order.objects.all()
+
+    @action(detail=True, methods=["post"])
+    def edit(self, request, pk):
+        self.get_object()
+        return Response({"edit": note(request.headers["Idempotency-Key"], "run")}, status=201)
+
+
 router = SimpleRouter()
+router.register("edits", Edits, basename="edits")
 router.register("orders", Orders)
-urlpatterns = router.urls
+urlpatterns = router.urls + urls.urlpatterns

@@ -2,7 +2,8 @@
 
 import zlib
 from datetime import timedelta
-from typing import Any
+from importlib import import_module
+from importlib.util import find_spec
 
 from django.http import JsonResponse
 from django.urls import path
@@ -21,42 +22,52 @@ def tenant(request):
     return request.headers["Tenant"]
 
 
-POLICIES: dict[str, dict[str, Any]] = {
-    "default": {},
-    "scoped": {"scope": tenant},
-    "packed": {"body_codec": BodyCodec(pack=zlib.compress, unpack=zlib.decompress)},
-    "selective": {"fingerprint": FingerprintRules(exclude=["sent_at"], headers=["Tenant"])},
-    "impatient": {"max_wait": timedelta(milliseconds=200)},
-    "leased": {"mode": IdempotencyMode.LEASED},
-    "phased": {"mode": IdempotencyMode.PHASED},
-    "phased_scoped": {"mode": IdempotencyMode.PHASED, "scope": tenant},
+def build_webhook_policy(hook=None):
+    """Return the policy of a webhook as the manual of this version has it."""
+    if not find_spec("django_idempotency.webhooks"):
+        return IdempotencyPolicy(scope=lambda request: "bank")
+    signed = {"verify": lambda request: True} if hasattr(IdempotencyPolicy, "verify") else {}
+    return import_module("django_idempotency.webhooks").webhook_policy("bank", hook=hook, **signed)
+
+
+POLICIES = {
+    "default": IdempotencyPolicy(),
+    "scoped": IdempotencyPolicy(scope=tenant),
+    "packed": IdempotencyPolicy(body_codec=BodyCodec(pack=zlib.compress, unpack=zlib.decompress)),
+    "selective": IdempotencyPolicy(fingerprint=FingerprintRules(exclude=["sent_at"], headers=["Tenant"])),
+    "impatient": IdempotencyPolicy(max_wait=timedelta(milliseconds=200)),
+    "leased": IdempotencyPolicy(mode=IdempotencyMode.LEASED),
+    "phased": IdempotencyPolicy(mode=IdempotencyMode.PHASED),
+    "phased_scoped": IdempotencyPolicy(mode=IdempotencyMode.PHASED, scope=tenant),
+    "webhook": build_webhook_policy(),
+    "subscription": build_webhook_policy(hook=tenant),
 }
 
 
-def serve(request, fields, respond):
+def serve(request, policy, respond):
     intent = request.headers["Idempotency-Key"]
-    if fields.get("mode") is IdempotencyMode.PHASED:
+    if policy.mode is IdempotencyMode.PHASED:
         answer = pay(intent=intent)
         return respond(answer.data, status=answer.status)
     order = note(intent, "run")
-    status = 402 if "refuse" in request.GET else 201
+    status = 402 if "refuse" in request.GET else int(request.GET.get("status", 201))
     return respond({"order": order, "for": "Zoë"}, status=status, headers={"Location": f"/orders/{order}/"})
 
 
-def views(name, fields):
+def views(name, policy):
     def plain(request, **arguments):
-        return serve(request, fields, JsonResponse)
+        return serve(request, policy, JsonResponse)
 
     class Drf(IdempotencyMixin, APIView):
-        idempotency_policy = IdempotencyPolicy(**fields)
+        idempotency_policy = policy
 
         def post(self, request, **arguments):
-            return serve(request, fields, Response)
+            return serve(request, policy, Response)
 
     # The name of a view is part of the scope of its keys.
     plain.__name__ = plain.__qualname__ = f"plain_{name}"
     Drf.__name__ = Drf.__qualname__ = f"drf_{name}"
-    return {"plain": idempotent_view(**fields)(plain), "drf": Drf.as_view()}
+    return {"plain": idempotent_view(policy)(plain), "drf": Drf.as_view()}
 
 
 class TokenUser:
@@ -70,12 +81,12 @@ class WithToken(IdempotencyMixin, APIView):
         request.user = TokenUser()
 
     def post(self, request):
-        return serve(request, {}, Response)
+        return serve(request, POLICIES["default"], Response)
 
 
 urlpatterns = [path("token/", WithToken.as_view())] + [
     path(f"{kind}/{name}/{arguments}", view)
-    for name, fields in POLICIES.items()
-    for kind, view in views(name, fields).items()
+    for name, policy in POLICIES.items()
+    for kind, view in views(name, policy).items()
     for arguments in ("", "<int:number>/<str:word>/<uuid:account>/")
 ]

@@ -1,0 +1,81 @@
+"""What a dump of the database gives away under the default settings, after a request through each interface."""
+
+import re
+from base64 import b64decode
+from hashlib import sha256
+
+import pytest
+
+from tests.support.repository.releases import ROOT
+
+from .workers import running, scratch_database
+
+pytestmark = pytest.mark.wide
+
+PIN = "pin-2580"
+
+STATUSES = {
+    **dict.fromkeys(["drf", "plain", "webhook", "phased", "mailing", "conditional", "correction"], 201),
+    **dict.fromkeys(["refusal", "refused correction", "corrected refusal"], 400),
+    "ninja": 200,
+    "form": 302,
+}
+
+
+def decode(value):
+    """Yield the value, and all that it may hold in hex or base64, wherever that begins."""
+    yield value
+    for run in re.findall(rb"[0-9a-fA-F]{12,}", value):
+        for rest in run, run[1:]:
+            yield from decode(bytes.fromhex(rest[: len(rest) // 2 * 2].decode()))
+    for run in re.findall(rb"[\w+/-]{12,}", value):
+        for start in range(4):
+            yield from decode(b64decode(run[start:] + b"A" * (-len(run[start:]) % 4), altchars=b"-_"))
+
+
+def plant_and_search(code, folder):
+    """Return the interfaces whose token is in the dump, the hashes of the PIN in it, and how many messages it has."""
+    with scratch_database(folder) as database, running(code, database, folder) as worker:
+        worker.ask("install")
+        worker.ask("add_order")
+        planted = worker.ask("plant_secrets", pin=PIN)
+        assert planted["statuses"] == STATUSES, worker.log.read_text()
+        dump = b"\n".join(each for value in worker.ask("dump") for each in decode(bytes.fromhex(value)))
+        messages = worker.ask("count_tasks")
+    assert len(planted["tokens"]) == len(STATUSES) + 2, "the function and the task"
+    assert planted["hashes"]
+    assert PIN.encode() not in dump
+    # An id keeps only the first six bytes of a hash unchanged.
+    hashes = [
+        each for each in (*planted["hashes"], sha256(PIN.encode()).hexdigest()) if bytes.fromhex(each)[:6] in dump
+    ]
+    return {name for name, token in planted["tokens"].items() if token.encode() in dump}, hashes, messages
+
+
+@pytest.fixture(autouse=True)
+def _planting_urls(monkeypatch):
+    pytest.importorskip("ninja")
+    monkeypatch.setenv("SHOP_URLS", "shop.planting")
+
+
+def test_a_dump_has_no_token_and_no_unkeyed_hash_of_a_pin(folder):
+    assert plant_and_search(ROOT, folder) == (set(), [], 1)
+
+
+@pytest.mark.full
+def test_the_search_of_a_dump_finds_the_tokens_and_hashes_that_release_0_9_stores(release, folder):
+    leaks, hashes, _ = plant_and_search(release("0.9.0"), folder)
+    # It records no 400, and holds no message.
+    assert leaks == {
+        "drf",
+        "plain",
+        "ninja",
+        "form",
+        "webhook",
+        "operation",
+        "conditional",
+        "correction",
+        "function",
+        "task",
+    }
+    assert hashes
