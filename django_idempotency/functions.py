@@ -16,7 +16,7 @@ from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
 from .awaiting import awaited, to_async
-from .claims.claim import HandlerResult, find_current_claim
+from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import Replay, claim_key, database_for, outage_reported
 from .claims.keyed_request import KeyedRequest
 from .conf import current
@@ -24,7 +24,6 @@ from .core.arguments import as_compared, as_key, build_reader, by_name, find_equ
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
 from .core.function_signatures import signature_of
-from .core.keys import record_id
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
@@ -94,13 +93,7 @@ def once(
             resolved = current().resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)
-            try:
-                answer = run_under_key(request, resolved, lambda: work.act(bound))
-            except ResponseNotStored as error:
-                if error.record_id != record_id(request.scope, request.key) or not _is_final_task(protected):
-                    raise
-                answer = Answer(error.original_status, None, replayed=True)
-            return work.unpack(answer)
+            return work.unpack(run_under_key(request, resolved, lambda: work.act(bound), protected))
 
         if iscoroutinefunction(function):
             # Without once_policy, so that IdempotentTask refuses it: Celery would never await it.
@@ -287,12 +280,19 @@ def _register(name: str, function: Any) -> None:
     _functions[name] = origin
 
 
-def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
+def run_under_key(
+    request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer], function: Callable[..., Any] | None = None
+) -> Answer:
+    """:param function: the function under ``@once``, which may be a task."""
     connection = connections[database_for(policy, request.scope)]
     transactions = RequestTransactions(joins=True)
     nesting = db.read_nesting(connection)
     try:
-        answer = _act_or_replay(request, policy, transactions, act)
+        claimed = claim_key(request, policy, transactions)
+        if isinstance(claimed, Replay):
+            answer = _replay(claimed.response, policy, function)
+        else:
+            answer = _act(claimed, policy, act)
     except InProgress as error:
         # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
         if connection.in_atomic_block and connection.get_rollback():
@@ -311,13 +311,7 @@ def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[
     return answer
 
 
-def _act_or_replay(
-    request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions, act: Callable[[], Answer]
-) -> Answer:
-    claimed = claim_key(request, policy, transactions)
-    if isinstance(claimed, Replay):
-        return _replay(claimed.response, request, policy)
-
+def _act(claimed: Claim, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
     def record() -> RecordedResponse:
         return pack_response(as_response(answer.status, answer.data, scope=claimed.row.scope), policy)
 
@@ -331,10 +325,10 @@ def _act_or_replay(
     return answer
 
 
-def _replay(response: RecordedResponse, request: KeyedRequest, policy: ResolvedPolicy) -> Answer:
+def _replay(response: RecordedResponse, policy: ResolvedPolicy, function: Callable[..., Any] | None) -> Answer:
     body = policy.unpack(response).body
-    if body is None:
-        error = ResponseNotStored(response.status)
-        error.record_id = record_id(request.scope, request.key)
-        raise error
-    return Answer(response.status, read_body(body), replayed=True)
+    if body is not None:
+        return Answer(response.status, read_body(body), replayed=True)
+    if function is not None and _is_final_task(function):
+        return Answer(response.status, None, replayed=True)
+    raise ResponseNotStored(response.status)

@@ -158,7 +158,7 @@ def test_the_terms_of_an_operation_are_its_own():
 def test_the_key_may_name_any_argument_of_a_function_that_takes_all_keywords(monkeypatch):
     keys = []
 
-    def run_without_database(request, policy, run):
+    def run_without_database(request, policy, run, function):
         keys.append(request.key)
         return run()
 

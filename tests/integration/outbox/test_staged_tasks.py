@@ -160,6 +160,13 @@ def test_staged_arguments_are_encrypted(settings):
     assert delivered == [("secret", staged_id)]
 
 
+def test_a_staged_task_is_sent_after_secret_key_was_replaced(settings):
+    staged_id = leave("a")
+    settings.SECRET_KEY = "n" * 50
+    send_due("default")
+    assert delivered == [("a", staged_id)]
+
+
 def test_a_hanging_broker_is_waited_for_once_by_many_commits(monkeypatch):
     app.conf.task_always_eager, answer = False, Event()
     monkeypatch.setattr(app.amqp.Producer, "publish", lambda *_, **__: answer.wait(60))
