@@ -14,6 +14,7 @@ settings.configure(
     INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "rest_framework", "django_idempotency"],
     IDEMPOTENCY={"COUNTS": False},  # they have a connection of their own, and each has a database in memory
     ROOT_URLCONF=__name__,
+    SECRET_KEY="for tests",
 )
 django.setup()
 
