@@ -125,7 +125,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/comparing.py", "if record.fingerprint not in ", "if False and not "),),
-    "sender in the fingerprint": (Edit("core/senders.py", "digest + json.dumps(sender).encode()", "digest"),),
+    "sender in the fingerprint": (Edit("core/senders.py", "digest + _write(sender)", "digest"),),
     "encryption of responses": (
         Edit(
             "storage/contents.py",
