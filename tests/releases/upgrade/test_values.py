@@ -46,10 +46,8 @@ def test_the_values_keys_and_fingerprints_since_format_4_still_hold(run, number)
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
 
 
-def test_a_worker_of_format_3_refuses_the_new_encodings_and_reads_all_others(run):
+def test_a_worker_of_format_3_refuses_new_values_and_runs_nothing(run):
     new, old = run("new", writer="new"), run("old", writer="new")
     assert new["results"]["keys"] == "{17: 2}"
-    assert old["results"].pop("typed") == old["steps"].pop("typed") == new["results"].pop("typed")
-    assert old["results"] == dict.fromkeys(new["results"], "UnknownType")
-    assert old["steps"] == dict.fromkeys(new["results"], "StoreUnavailable")
-    assert (old["runs"], old["in flight"]) == (["operation typed"], len(new["results"]))
+    assert old["results"] == old["steps"] == dict.fromkeys(new["results"], "StoreUnavailable")
+    assert (old["runs"], old["in flight"]) == ([], len(new["results"]))

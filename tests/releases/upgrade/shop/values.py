@@ -89,7 +89,8 @@ if version == "new" or old_knows_all_values:
 call_command("migrate", verbosity=0)
 age_claims()
 names = VALUES if writer == "new" or old_knows_all_values else SHARED | CHANGED
-take(writer, SHARED | CHANGED)
+if version == "new" or writer == "old":  # An old worker cannot compare a new fingerprint.
+    take(writer, SHARED | CHANGED)
 report = {
     "results": {name: attempt(give, name) for name in names},
     "steps": {name: attempt(resume, name) for name in names},
