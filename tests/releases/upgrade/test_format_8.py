@@ -157,6 +157,14 @@ def test_an_operation_is_finished_by_the_other_side_under_its_derived_keys(sides
     assert_retries_run_nothing(sides, case, finish(sides, case, first, finisher, how))
 
 
+def test_an_old_operation_with_a_password_among_its_parameters_is_finished(sides):
+    call = {"function": "sign_up", "intent": sides.key, "account": {"password": "secret"}}
+    assert sides.old.ask("call", **call) == {"refused": "outcome-unknown"}
+    sides.old.ask("age_claims")
+    assert "returned" in sides.new.ask("call", **call)
+    assert count_effects(sides) == {"reserve": 1, "run": 2, "finish": 1}
+
+
 @each_finish
 def test_a_reserved_etag_keeps_rivals_away_until_the_other_side_has_finished(sides, first, finisher, how):
     case = cases.request(sides.key, f"/orders/{sides.new.ask('add_order')}/pay/") | {"if_match": '"1"'}

@@ -53,6 +53,17 @@ def fails_once(intent, typed=None, is_old=False):
     return _fails_once(intent=intent, typed=typed, parameter=amount if typed == "parameter" else LOOKALIKE).data
 
 
+@once(key="{intent}")
+@operation("shop.sign_up")
+def sign_up(op, *, intent, account):
+    """The first run fails after its first phase."""
+    op.phase("reserve", lambda: note(intent, "reserve"))
+    note(intent, "run")
+    if len(of(intent)["run"]) == 1:
+        raise OSError
+    return op.finish(lambda: note(intent, "finish"))
+
+
 def _refuse_once(intent):
     note(intent, "run")
     if len(of(intent)["run"]) == 1:
