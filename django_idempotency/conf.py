@@ -14,6 +14,7 @@ from django.conf import settings as django_settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.utils.dateparse import parse_duration
+from django.utils.encoding import force_bytes
 from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
@@ -414,7 +415,7 @@ class Settings:
             if not own:
                 raise
             secrets = []
-        return (*own, *map(EncryptionKey, secrets))
+        return (*own, *(EncryptionKey(force_bytes(secret)) for secret in secrets if secret))
 
     @cached_property
     def first_key(self) -> EncryptionKey:

@@ -24,6 +24,7 @@ from .core.arguments import as_compared, as_key, build_reader, by_name, find_equ
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
 from .core.function_signatures import signature_of
+from .core.keys import refuse_missing_part
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
@@ -90,6 +91,8 @@ def once(
             bound = work.signature.bind(*args, **kwargs)
             with refuse_beyond_limit():
                 request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
+            if callable(key) and rules.names_fields:  # Otherwise, another call with that key gets KeyReused.
+                refuse_missing_part(request.key)
             resolved = current().resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)

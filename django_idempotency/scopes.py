@@ -270,28 +270,13 @@ GENERIC = (None, by_user, by_credential)
 def name_lasting_credential(request: Any) -> str:
     """Return which API key or OAuth application sends the request, or "" for a token that its client renews."""
     credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
-    if isinstance(credential, str | bytes | UUID):
-        text = force_str(credential, "latin-1")
-        return (_digest_credential(text) or "") if _is_api_key(text, request.META) else ""
-    if not isinstance(credential, Model):
+    if not isinstance(credential, Model):  # A text may be an opaque token that expires.
         return ""
     if is_login_token(credential) or _is_one_per_user(credential.__class__):
         return ""
     if _is_access_token(credential):
         return str(getattr(credential, "application_id", None) or getattr(credential, "client_id", ""))
     return _digest_credential(credential) or ""
-
-
-def _is_api_key(text: str, meta: Mapping[str, Any]) -> bool:
-    """Return whether a text is sent or named as an API key is. Any other may be an opaque token that expires."""
-    scheme = str(meta.get("HTTP_AUTHORIZATION", "")).partition(" ")[0]
-    if "key" in scheme.lower() or _NAMES_ENVIRONMENT.search(text):
-        return True
-    return any(name.startswith("HTTP_") and name.endswith("KEY") and value == text for name, value in meta.items())
-
-
-_NAMES_ENVIRONMENT = re.compile(r"^([a-z]+[_-])?(test|live|sandbox|prod)[_-]")
-"""As in ``sk_test_123``."""
 
 
 def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:

@@ -66,7 +66,6 @@ def list_fingerprints(
     if scheme == PLAIN_SCHEME:
         return digests
     if scheme == SCHEME_WITH_SENDER:
-        # FINGERPRINT_IGNORES may have had another value then.
         digests = (add_sender(digest, each) for digest in digests for each in list_selections(request.sender))
     elif scheme != KEYED_SCHEME:
         raise StoreUnavailable(f"its record was fingerprinted by a later version of the package (scheme {scheme})")

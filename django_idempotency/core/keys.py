@@ -86,7 +86,10 @@ def check_built_key(value: object) -> str:
 
     :raises MalformedKey: it is none, or lacks a part, as ``None:paid`` does. Different events would share it.
     """
-    key = check_sent_key(value)
+    return refuse_missing_part(check_sent_key(value))
+
+
+def refuse_missing_part(key: str) -> str:
     if _MISSING_PART.search(key):
         raise MalformedKey("a part of it is None or empty, which stands for a missing value; send each of its fields")
     return key

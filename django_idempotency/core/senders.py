@@ -28,6 +28,11 @@ def _write(sender: Sender) -> bytes:
 
 
 def list_selections(sender: Sender) -> Iterator[Sender]:
-    """Yield the sender, and then without each choice of its parts."""
-    for size in range(len(sender), -1, -1):
-        yield from combinations(sender, size)
+    """Yield what may have been recorded of the first attempt of this sender.
+
+    FINGERPRINT_IGNORES may have had another value then. And that attempt may have created the tenant.
+    """
+    without_tenant = tuple((name, "" if name == TENANT else value) for name, value in sender)
+    for variant in dict.fromkeys([sender, without_tenant]):
+        for size in range(len(variant), -1, -1):
+            yield from combinations(variant, size)

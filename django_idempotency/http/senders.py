@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from copy import copy
 from functools import lru_cache
+from hashlib import sha256
 from itertools import product
 from typing import Any
 from uuid import UUID
 
 from django.conf import settings
-from django.core.exceptions import ObjectDoesNotExist
-from django.http import Http404, HttpRequest
+from django.db import Error as DatabaseFailure
+from django.http import HttpRequest
 from django.http.request import split_domain_port
+from django.utils.encoding import force_str
+from django.utils.functional import LazyObject
 
 from ..core.policy import ResolvedPolicy
 from ..core.senders import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Sender
@@ -30,6 +35,11 @@ _TENANT_HEADERS = frozenset(
 )
 """As ``request.META`` has them, such as ``X-Tenant`` and ``Organization-Id``."""
 
+_API_KEY_HEADERS = ("HTTP_X_API_KEY", "HTTP_API_KEY", "HTTP_X_APIKEY", "HTTP_APIKEY")
+
+_API_KEY_AUTHORIZATION = re.compile(r"(api[_-]?)?key |(\w+ )?([a-z]+[_-])?(test|live|sandbox)[_-]", re.IGNORECASE)
+"""As ``Api-Key 123`` and ``Bearer sk_test_123`` begin. Any other text may be an opaque token that expires."""
+
 
 def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy) -> Sender:
     """Return what differs for another tenant, but not for a renewed token, a port or a trace id.
@@ -39,7 +49,7 @@ def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy)
     meta = request.META
     headers = [f"{name}: {meta[name]}" for name in sorted(_TENANT_HEADERS.intersection(meta)) if meta[name]]
     # With this scope, a project says that all credentials of a user are one caller.
-    credential = "" if policy.scope is by_user else name_lasting_credential(view_request)
+    credential = "" if policy.scope is by_user else name_lasting_credential(view_request) or _hash_api_key(meta)
     return (
         (HOST, _read_host(meta)),
         (TENANT, _name_tenant(request, view_request)),
@@ -48,21 +58,35 @@ def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy)
     )
 
 
+def _hash_api_key(meta: dict[str, Any]) -> str:
+    sent = [meta[name] for name in _API_KEY_HEADERS if meta.get(name)]
+    authorization = meta.get("HTTP_AUTHORIZATION")
+    if authorization and _API_KEY_AUTHORIZATION.match(force_str(authorization, "latin-1")):
+        sent.append(authorization)
+    return sha256(ascii(sent).encode()).hexdigest() if sent else ""
+
+
 def _name_tenant(request: HttpRequest, view_request: Any) -> str:
-    """Not by ``str()`` of any object, which may show its address in memory, or a name that is edited."""
     try:
         # An authentication class sets it on the wrapper of the REST framework, whose getattr() is slow.
         tenant = vars(view_request).get("tenant", getattr(request, "tenant", None))
-        if tenant is None:
-            return ""
-        if isinstance(tenant, str | int | UUID):
-            return str(tenant)
-        for name in ("pk", "id", "schema_name", "slug", "name"):
-            value = tenant.get(name) if isinstance(tenant, Mapping) else getattr(tenant, name, None)
-            if value is not None:
-                return str(value)
-    except (ObjectDoesNotExist, Http404):  # The tenant is lazy, and this view may not need one.
-        pass
+        if issubclass(type(tenant), LazyObject):
+            tenant = copy(tenant)  # The view must find it unevaluated: it may create the tenant first.
+        return "" if tenant is None else _identify(tenant)
+    except DatabaseFailure:
+        raise
+    except Exception:  # noqa: BLE001 - The look-up is lazy, and this view may need no tenant.
+        return ""
+
+
+def _identify(tenant: Any) -> str:
+    """Not by ``str()`` of any object, which may show its address in memory, or a name that is edited."""
+    if isinstance(tenant, str | int | UUID):
+        return str(tenant)
+    for name in ("pk", "id", "schema_name", "slug", "name"):
+        value = tenant.get(name) if isinstance(tenant, Mapping) else getattr(tenant, name, None)
+        if value is not None:
+            return str(value)
     return ""
 
 

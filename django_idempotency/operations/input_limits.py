@@ -21,7 +21,7 @@ DEEPEST_PARAMETER = 64
 
 
 class RefusedValue(MalformedBody, NotStorable, BadRequest):
-    """An argument is beyond a limit, and its function has not begun.
+    """An argument is beyond a limit or named like a secret, and its function has not begun.
 
     A request with a key gets a problem document. Any other request gets Django's own 400.
     """
@@ -29,9 +29,9 @@ class RefusedValue(MalformedBody, NotStorable, BadRequest):
     title = "The request has a value that cannot be recorded"
     fails_request = True
 
-    def __init__(self, message: str, excess: str = "") -> None:
+    def __init__(self, message: str, fault: str = "", advice: str = "Send a flatter or smaller value.") -> None:
         super().__init__(message)
-        self.detail = f"A value {excess}. The work that needs it has not begun. Send a flatter or smaller value."
+        self.detail = f"A value {fault}. The work that needs it has not begun. {advice}"
 
     def __str__(self) -> str:
         return self.reason

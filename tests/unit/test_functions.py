@@ -12,6 +12,7 @@ import pytest
 from celery import shared_task
 
 from django_idempotency import FingerprintRules, IdempotencyMode
+from django_idempotency.core.errors import MalformedKey
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
@@ -153,6 +154,16 @@ def test_the_terms_of_an_operation_are_its_own():
     declared = operation("unit.terms")(lambda op, *, order: op.finish(lambda: order))
     with pytest.raises(PolicyError, match=r"set lease on the operation instead.*@operation\('unit.terms'"):
         once(key="{order}", lease=5)(declared)
+
+
+def test_a_callable_key_that_lacks_a_part_is_refused_if_nothing_else_tells_two_calls_apart():
+    rules = FingerprintRules(exclude=["event"])
+
+    @once(name="tests.partial_event", key=lambda event: f"{event.get('id')}:{event['status']}", fingerprint=rules)
+    def handle(event): ...
+
+    with pytest.raises(MalformedKey, match="None"):
+        handle({"status": "paid"})
 
 
 def test_the_key_may_name_any_argument_of_a_function_that_takes_all_keywords(monkeypatch):

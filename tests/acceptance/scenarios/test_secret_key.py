@@ -42,7 +42,7 @@ def test_a_record_is_replayed_and_compared_after_a_proper_change_of_secrets(site
     site.add(function(Handling(answers()), POLICY))
     first = site.send(user=None)
     if change == "fallback":
-        settings.SECRET_KEY_FALLBACKS, settings.SECRET_KEY = [settings.SECRET_KEY], NEW
+        settings.SECRET_KEY_FALLBACKS, settings.SECRET_KEY = [None, settings.SECRET_KEY], NEW
     else:
         settings.IDEMPOTENCY = {"ENCRYPTION_KEYS": [NEW]}
     assert_replays(site.send(user=None), first)

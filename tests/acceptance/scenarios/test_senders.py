@@ -3,15 +3,16 @@
 from types import SimpleNamespace
 
 import pytest
-from django.contrib.auth.models import Permission, User
+from django.contrib.auth.models import Group, Permission, User
 from django.core.exceptions import ImproperlyConfigured
-from django.http import Http404
+from django.http import Http404, HttpResponse
 from django.utils.functional import SimpleLazyObject
 from rest_framework.authentication import BaseAuthentication
 
 from django_idempotency.conf import current
 from django_idempotency.core.encryption_keys import EncryptionKey
 from django_idempotency.core.senders import add_sender
+from django_idempotency.http import idempotent_view
 from django_idempotency.http.senders import read_sender
 from django_idempotency.scopes import by_user
 
@@ -85,10 +86,9 @@ def test_a_test_key_and_a_live_key_differ_unless_the_scope_says_otherwise(site, 
     assert (site.send(headers={"Api-Key": "1"}).status_code, rows()) == (status, 1)
 
 
-class ByText(BaseAuthentication):
+class ByHeader(BaseAuthentication):
     def authenticate(self, request):
-        sent = request.headers.get("X-API-Key") or request.headers["Authorization"].split()[1]
-        return User.objects.get(username="ann"), sent
+        return User.objects.get(username="ann"), None
 
 
 @pytest.mark.parametrize(
@@ -98,10 +98,12 @@ class ByText(BaseAuthentication):
         ("Authorization", "Api-Key a1", "Api-Key b2", 422),
         ("Authorization", "Bearer sk_test_a1", "Bearer sk_live_a1", 422),
         ("Authorization", "Bearer a1", "Bearer b2", 201),
+        ("Authorization", "monkey1", "monkey2", 201),
+        ("X-Session-Key", "a1", "b2", 201),
     ],
 )
-def test_a_text_is_compared_if_it_is_an_api_key(site, header, first, second, status):
-    site.add(viewset(Handling(answers()), {}, authentication_classes=[ByText]))
+def test_a_header_is_compared_if_it_has_an_api_key(site, header, first, second, status):
+    site.add(viewset(Handling(answers()), {}, authentication_classes=[ByHeader]))
     assert [site.send(headers={header: each}).status_code for each in (first, first, second)] == [201, 201, status]
     assert rows() == 1
 
@@ -120,6 +122,28 @@ def test_a_tenant_of_any_kind_is_recognised_again(site, kind):
     first = site.send(headers={"Region": "north", "Kind": kind})
     assert_replays(site.send(headers={"Region": "north", "Kind": kind}), first)
     assert site.send(headers={"Region": "south", "Kind": kind}).status_code == (201 if kind == "missing" else 422)
+
+
+def find_workspace(get_response):
+    def middleware(request):
+        request.tenant = SimpleLazyObject(Group.objects.first)
+        return get_response(request)
+
+    return middleware
+
+
+@wide
+def test_a_view_that_creates_its_lazy_tenant_sees_it_and_is_replayed(site, settings):
+    @idempotent_view()
+    def sign_up(request):
+        Group.objects.create(name="north")
+        return HttpResponse(request.tenant.name)
+
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.find_workspace"]
+    site.add(sign_up)
+    first = site.send()
+    assert first.content == b"north"
+    assert_replays(site.send(), first)
 
 
 @wide

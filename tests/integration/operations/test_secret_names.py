@@ -93,6 +93,9 @@ def test_a_field_is_found_in_each_kind_of_value(workshop, pay, own_types, subtes
             assert SECRET not in str(raised.value)
     with pytest.raises(NotStorable, match=r"'card\.number'"):
         workshop.run(pay, card={"number": SECRET})
+    with pytest.raises(NotStorable, match=r"'cards\.number'") as raised:
+        workshop.run(pay, cards=[{"number": SECRET}])
+    assert raised.value.status == 400
 
 
 def test_a_token_and_what_only_describes_a_secret_are_stored(workshop, pay):
@@ -125,7 +128,9 @@ def test_an_operation_that_has_begun_finishes(workshop, monkeypatch, finisher):
 def post_to(view, settings):
     settings.ROOT_URLCONF = ModuleType("urls")
     settings.ROOT_URLCONF.urlpatterns = [path("", view)]
-    return Client().post("/", {"cvv": SECRET}, "application/json", headers={"Idempotency-Key": "k"})
+    response = Client().post("/", {"cvv": SECRET}, "application/json", headers={"Idempotency-Key": "k"})
+    if response.status_code == 400:
+        raise NotStorable(response.json()["detail"])  # As the other ways of starting do.
 
 
 def by_view(pay, settings):
