@@ -6,6 +6,8 @@ from django_idempotency.operations import Happened
 from django_idempotency.stripe.outcomes import key_of, outcome_of
 from tests.packages.extras.stripe_stand_in import error
 
+REFUNDED_BY_HAND = 300
+
 
 class Processor:
     """It has no pages and no events."""
@@ -91,8 +93,8 @@ class Stripe:
     def refund_in_the_dashboard(self):
         """Refund three euros, which no recipe is asked for."""
         for intent in self.server.all("payment_intent", status="succeeded"):
-            if not self.server.all("refund", amount=300):
-                self.server.create_refund({"payment_intent": intent["id"], "amount": 300, "metadata": {}})
+            if not self.server.all("refund", amount=REFUNDED_BY_HAND):
+                self.server.create_refund({"payment_intent": intent["id"], "amount": REFUNDED_BY_HAND, "metadata": {}})
 
     def return_a_refund(self):
         """A refund can fail after it has succeeded: https://docs.stripe.com/refunds#failed-refunds."""

@@ -2,7 +2,8 @@
 
 from uuid import uuid4
 
-from .visit import CannotTryAgain, LeftOpen, MovedTwice, Visit, log_in
+from .back_office import Reopened
+from .visit import CannotTryAgain, LeftOpen, MovedTwice, PaidUnseenAmount, Visit, log_in
 
 DAYS_AWAY = 8
 """Longer than any recipe lets a payment wait for its customer."""
@@ -14,11 +15,14 @@ class Customer(Visit):
 
     def __init__(self, shop, seed):
         super().__init__(shop, seed, log_in("customer"))
+        self.shown = {}
+        """For each key, the order as the tab of that form shows it."""
 
     def list_actions(self):
         return {
             self.go_back: 1,
             self.change_the_card: 1,
+            self.change_the_cart: 2,
             self.click_twice: 1,
             self.pay_in_two_tabs: 1 if self.pays_in_two_tabs else 0,
             self.kill_a_worker: 2,
@@ -28,27 +32,30 @@ class Customer(Visit):
         }
 
     def check_ledger(self):
-        amounts = self.bank.list_amounts()
+        amounts = self.list_amounts()
         if len(amounts) > 1:
             raise MovedTwice(amounts)
+        if self.transfers and self.shop.read_status(self.order) != "paid":
+            raise Reopened(self.shop.read_status(self.order))
 
     def check_the_end(self):
-        """Once all is quiet, the order agrees with the bank. If it was not paid, it can be paid now."""
+        """Once all is quiet, the order agrees with the bank. If it was not paid, it can be paid now, and only once."""
         self.calm_down()
-        if self.back_office.marked:
-            self.check_the_end_after_a_mark()
-            return
         self.compare_with_the_bank()
         if self.random.random() < 0.5:
             self.leave_for_good()
-        if not self.bank.list_amounts():
+        if not self.list_amounts():
             self.pay_at_last()
         self.confirm_everywhere()
         self.calm_down()
-        if not self.bank.list_amounts():
+        if not self.list_amounts():
             raise CannotTryAgain
         self.compare_with_the_bank()
-        self.shop.check_books(self.order)
+        if self.transfers:
+            self.pay_at_last()
+            self.calm_down()
+        else:
+            self.shop.check_books(self.order)
         if self.back_office.copies:
             self.pay_after_a_stale_save()
 
@@ -58,41 +65,43 @@ class Customer(Visit):
         self.calm_down()
         self.compare_with_the_bank()
 
-    def check_the_end_after_a_mark(self):
-        """The order stays paid, and staff hear of each charge that an earlier attempt or an old tab has made."""
-        self.reload()
-        self.confirm_everywhere()
-        self.bank.settle(succeeds=True)
-        self.calm_down()
-        self.back_office.check_the_mark()
-        if self.bank.list_amounts():
-            self.back_office.check_that_staff_were_told()
-
     def compare_with_the_bank(self):
         status = self.shop.read_status(self.order)
         if status == "paying" and not self.bank.list_open():
             raise LeftOpen(self.bank.list_amounts())
-        amounts, price = self.bank.list_amounts(), self.shop.read_price(self.order)
-        if self.back_office.copies and amounts and amounts != [price]:
-            # A stale save has written an old cart over the one that was paid. Only a person can mend that.
-            self.back_office.check_that_staff_were_told()
-        else:
-            assert amounts == ([price] if status == "paid" else [])
+        amounts, price = self.list_amounts(), self.shop.read_price(self.order)
+        if self.back_office.copies and status == "paid" and amounts != [price]:
+            price = self.shop.read_paid_amount(self.order)  # A stale save has brought an old cart back.
+        assert amounts == ([price] if status == "paid" else [])
 
     def leave_for_good(self):
+        """Nothing is left that could be paid, so staff can book a transfer."""
         print("leave_for_good")
         self.wait_for_days(DAYS_AWAY)
         self.calm_down()
         if self.shop.read_status(self.order) == "paying":
             raise LeftOpen(self.bank.list_open())
+        if self.shop.takes_transfers and not self.list_amounts() and self.random.random() < 0.5:
+            self.book_transfer()
+            if not self.transfers:
+                raise CannotTryAgain("The transfer was refused.")
         self.compare_with_the_bank()
 
+    def open_a_tab(self):
+        """Return the key of its form."""
+        key = str(uuid4())
+        self.shown[key] = self.shop.show(self.order)
+        return key
+
+    def send(self, key, content):
+        return self.shop.press(self.browser, self.shown[key], key, content)
+
     def pay_at_last(self):
-        self.sent.append((str(uuid4()), self.bank.make_token("good")))
+        self.sent.append((self.open_a_tab(), self.bank.make_token("good")))
         self.bank.confirm(self.press(*self.sent[-1]), "good")
 
     def fill_in_form(self):
-        self.sent.append((str(uuid4()), self.choose_token()))
+        self.sent.append((self.open_a_tab(), self.choose_token()))
         return self.sent[-1]
 
     def choose_token(self):
@@ -115,17 +124,29 @@ class Customer(Visit):
         key, _ = self.sent[-1]
         self.press(key, self.choose_token())
 
+    def change_the_cart(self):
+        """A tab that was open before the change pays nothing."""
+        key = self.open_a_tab()
+        self.shop.change_the_cart(self)
+        if self.shop.read_price(self.order) == self.shown[key].amount:
+            return
+        payments_before = len(self.bank.list_amounts() + self.bank.list_open())
+        self.sent.append((key, self.choose_token()))
+        self.retry()
+        if len(self.bank.list_amounts() + self.bank.list_open()) > payments_before:
+            raise PaidUnseenAmount(self.shown[key].amount)
+
     def click_twice(self):
         self.press_twice(self.fill_in_form())
 
     def pay_in_two_tabs(self):
         """Each tab makes its own token, which a recipe may use as a part of its key."""
         card = self.random.choice(self.shop.cards)
-        self.race(lambda: self.shop.press(self.browser, self.order, str(uuid4()), self.bank.make_token(card)))
+        self.race(lambda: self.send(self.open_a_tab(), self.bank.make_token(card)))
 
     def kill_a_worker(self):
         form = self.fill_in_form() if self.random.random() < 0.7 else self.sent[-1]
-        self.kill(lambda: self.shop.press(self.browser, self.order, *form))
+        self.kill(lambda: self.send(*form))
 
     def confirm_in_a_tab(self):
         tab = self.random.choice([self.tabs[-1], self.random.choice(self.tabs)])
@@ -139,5 +160,6 @@ class Customer(Visit):
 
     def let_a_stranger_pay(self):
         if self.shop.has_orders:
-            response = self.shop.press(log_in("stranger"), self.order, str(uuid4()), self.bank.make_token("good"))
+            shown = self.shop.show(self.order)
+            response = self.shop.press(log_in("stranger"), shown, str(uuid4()), self.bank.make_token("good"))
             assert response.status_code == self.shop.status_for_strangers

@@ -1,16 +1,22 @@
-"""Staff who refund a paid order, and who try again until the page shows each refund that they mean."""
+"""Staff who refund a paid order, and who send the total that they mean again and again."""
 
 from uuid import uuid4
 
+from .banks import REFUNDED_BY_HAND
 from .visit import CannotTryAgain, LeftOpen, MovedTwice, Visit, log_in
 
 MADE = ("pending", "succeeded")
 
 
+def list_made(refunds):
+    return [amount for amount, status in refunds if status in MADE]
+
+
 class Staff(Visit):
     def __init__(self, shop, seed):
         super().__init__(shop, seed, log_in("staff", is_staff=True, is_superuser=True))
-        self.meant = 1
+        self.meant = shop.amount
+        """The total that shall have been refunded."""
 
     def list_actions(self):
         return {
@@ -24,22 +30,20 @@ class Staff(Visit):
             self.refund_in_two_tabs: 1,
         }
 
-    def count_made(self, refunds):
-        return sum(amount == self.shop.amount and status in MADE for amount, status in refunds)
-
     def check_ledger(self):
-        if self.count_made(self.bank.list_refunds()) > self.meant:
+        """A refund in the bank's dashboard may come on top, since the shop may not have heard of it."""
+        made = list_made(self.bank.list_refunds())
+        if sum(made) > self.meant + (REFUNDED_BY_HAND if REFUNDED_BY_HAND in made else 0):
             raise MovedTwice(self.bank.list_refunds())
 
     def check_the_end(self):
-        """Once all is quiet, the page agrees with the bank, and each refund that is missing can be made."""
+        """Once all is quiet, the page agrees with the bank, and what is missing can be refunded."""
         self.calm_down()
         self.compare_with_the_bank()
-        for _ in range(self.meant):
-            self.reload()
-            self.bank.settle(succeeds=True)
-            self.calm_down()
-        if self.count_made(self.bank.list_refunds()) < self.meant:
+        self.reload()
+        self.bank.settle(succeeds=True)
+        self.calm_down()
+        if sum(list_made(self.bank.list_refunds())) < self.meant:
             raise CannotTryAgain(self.bank.list_refunds())
         self.compare_with_the_bank()
         self.shop.check_books(self.order)
@@ -54,10 +58,7 @@ class Staff(Visit):
         return self.shop.read_page(self.browser, self.order)
 
     def fill_in_form(self):
-        """Return a new form, or the last one if the page shows all refunds that are meant."""
-        page = self.read_page()
-        if self.count_made(page) < self.meant:
-            self.sent.append((str(uuid4()), page))
+        self.sent.append((str(uuid4()), self.meant))
         return self.sent[-1]
 
     def reload(self):
@@ -67,24 +68,24 @@ class Staff(Visit):
         self.refund_in_two_tabs()
 
     def mean_another_refund(self):
-        if self.count_made(self.read_page()) == self.meant < self.shop.most_refunds:
-            self.meant += 1
+        if self.meant <= sum(list_made(self.read_page())) < self.shop.most_refunds * self.shop.amount:
+            self.meant += self.shop.amount
             self.reload()
 
     def go_back(self):
         self.press(*self.random.choice(self.sent))
 
     def send_an_old_form_with_a_new_key(self):
-        _, page = self.random.choice(self.sent)
-        self.press(str(uuid4()), page)
+        _, total = self.random.choice(self.sent)
+        self.press(str(uuid4()), total)
 
     def click_twice(self):
         self.press_twice(self.fill_in_form())
 
     def refund_in_two_tabs(self):
-        _, page = self.fill_in_form()
-        self.press_in_two_tabs(page)
+        _, total = self.fill_in_form()
+        self.press_in_two_tabs(total)
 
     def kill_a_worker(self):
         form = self.fill_in_form()
-        self.kill(lambda: self.shop.press(self.browser, self.order, *form))
+        self.kill(lambda: self.send(*form))

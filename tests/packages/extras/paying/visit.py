@@ -28,6 +28,10 @@ class MovedTwice(AssertionError):
     """Money has moved twice for one purpose."""
 
 
+class PaidUnseenAmount(AssertionError):
+    """A tab has begun to pay an amount that it did not show."""
+
+
 class CannotTryAgain(AssertionError):
     """No money has moved, and a good attempt moves none either."""
 
@@ -55,6 +59,8 @@ class Visit:
         """The key and the content of each form that was submitted."""
         self.tabs = []
         """Each response that the visitor has got, and can go on from."""
+        self.transfers = []
+        """The amount of each bank transfer that staff have booked."""
         self.events = []
         self.loses_events = self.random.random() < 0.4
         self.opens_with_a_race = seed % 3 == 1
@@ -76,7 +82,7 @@ class Visit:
         """Send the first two requests at once, under two keys if the recipe allows that."""
         raise NotImplementedError
 
-    def play(self, *, with_back_office=True):
+    def play(self):
         weights = {
             self.reload: 6,
             self.retry: 2,
@@ -92,18 +98,28 @@ class Visit:
         }
         opening = self.open_with_a_race if self.opens_with_a_race else self.reload
         actions = [self.break_the_bank, opening, *self.random.choices([*weights], weights.values(), k=STEPS)]
-        if with_back_office:
-            self.back_office.add_actions(actions)
+        self.back_office.add_actions(actions)
         for action in actions:
             print(action.__name__)
             action()
             self.check_ledger()
-            self.back_office.check_the_mark()
+
+    def book_transfer(self):
+        """Money has come another way, and staff try to book it, whatever else is going on."""
+        if self.shop.book_transfer(self.order):
+            self.transfers.append(self.shop.read_price(self.order))
+
+    def list_amounts(self):
+        """Return all money that has moved, through the bank or by a transfer."""
+        return self.bank.list_amounts() + self.transfers
 
     # Requests
 
+    def send(self, key, content):
+        return self.shop.press(self.browser, self.order, key, content)
+
     def press(self, key, content):
-        response = self.shop.press(self.browser, self.order, key, content)
+        response = self.send(key, content)
         self.see(response)
         return response
 
@@ -116,10 +132,10 @@ class Visit:
                 self.see(response)
 
     def press_twice(self, form):
-        self.press_in_workers(lambda: self.shop.press(self.browser, self.order, *form), 2)
+        self.press_in_workers(lambda: self.send(*form), 2)
 
     def press_in_two_tabs(self, content):
-        self.race(lambda: self.shop.press(self.browser, self.order, str(uuid4()), content))
+        self.race(lambda: self.send(str(uuid4()), content))
 
     def race(self, send):
         self.press_in_workers(meet_before_writing(send), 2)
