@@ -30,7 +30,6 @@ INSTALLED_APPS = [
     "rest_framework.authtoken",
     "django_idempotency",
     "example_project.payments",
-    "example_project.marketplace",
     "example_project.bookshop",
     "example_project.storefront",
     "example_project.payouts",
@@ -110,7 +109,7 @@ WEBHOOK_SECRETS = env.dict(
 PROCESSOR_URL = env.str("PROCESSOR_URL", default="")
 PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
 
-# With an API key, /shop/, /marketplace/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
+# With an API key, /shop/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
 STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
 STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
 STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")
@@ -123,7 +122,6 @@ if STRIPE_API_KEY:
     CELERY_BEAT_SCHEDULE["check payments"] = {"task": "shop.check_payments", "schedule": crontab(minute=20)}
     CELERY_BEAT_SCHEDULE["check reversals"] = {"task": "shop.check_reversals", "schedule": crontab(hour=3, minute=40)}
     CELERY_BEAT_SCHEDULE["check invoices"] = {"task": "shop.check_invoices", "schedule": crontab(minute=30)}
-    CELERY_BEAT_SCHEDULE["check marketplace"] = {"task": "marketplace.check_payments", "schedule": crontab(minute=50)}
 
 # By default, receipts are printed to the console.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")

@@ -10,5 +10,4 @@ urlpatterns = [
 
 if settings.STRIPE_API_KEY:
     urlpatterns.append(path("shop/", include("example_project.storefront.urls")))
-    urlpatterns.append(path("marketplace/", include("example_project.marketplace.urls")))
     urlpatterns.append(path("bookshop/", include("example_project.bookshop.urls")))

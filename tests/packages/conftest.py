@@ -20,9 +20,8 @@ def imported_shop():
         account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": server.url}
         with patch.dict(load_operations()) as registry, override_settings(**account):
             import_module("example_project.bookshop.urls")
-            import_module("example_project.marketplace.urls")
             import_module("example_project.storefront.urls")
-            apps = ("bookshop.", "marketplace.", "shop.refund", "shop.collect", "shop.charge_saved_card")
+            apps = ("bookshop.", "shop.refund", "shop.collect", "shop.charge_saved_card")
             operations = {name: each for name, each in registry.items() if name.startswith(apps)}
         yield server, operations
 
@@ -43,7 +42,6 @@ def shop(committed, imported_shop, settings, monkeypatch):
     urls.urlpatterns = [
         path("", include("example_project.urls")),
         path("bookshop/", include("example_project.bookshop.urls")),
-        path("marketplace/", include("example_project.marketplace.urls")),
         path("shop/", include("example_project.storefront.urls")),
     ]
     settings.ROOT_URLCONF = urls

@@ -1,15 +1,14 @@
-"""The flows of the example's marketplace: under gunicorn, through the real SDK, against a stand-in."""
+"""Charges, refunds and transfers of the Stripe adapter: under gunicorn, through the real SDK, against a stand-in."""
 
 import json
 from datetime import timedelta
-from importlib.util import find_spec
+from runpy import run_module
 from unittest.mock import patch
 from uuid import uuid4
 
 import httpx
 import pytest
 from django.contrib.auth.models import User
-from django.core import mail
 from django.test import override_settings
 from rest_framework.authtoken.models import Token
 
@@ -17,7 +16,7 @@ from django_idempotency.recovery.sweeping import load_operations, sweep
 from django_idempotency.signatures import StripeSignature
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.testing.operations import let_time_pass
-from example_project.marketplace.models import Payment, Refund
+from example_project.payments.models import Transfer
 from tests.support.processes.servers import served
 
 from .stripe_export import reconcile
@@ -25,6 +24,7 @@ from .stripe_stand_in import THIN_EVENT, error
 
 pytestmark = pytest.mark.full
 
+SITE = "tests.packages.extras.stripe_site"
 SECRET = "whsec_for_tests"
 KINDS = {"charge": "payment_intent", "transfer": "transfer", "refund": "refund", "undo": "refund"}
 KILLS = {"kill before": "before_call", "kill after": "after_call"}
@@ -41,20 +41,17 @@ def markers(tmp_path_factory):
 def api(django_db_setup, shared_stand_in, markers):
     account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": shared_stand_in.url}
     failpoints = ",".join(f"{point}:kill@{path}" for point, path in markers.items())
-    environment = account | {"ROOT_URLCONF": "example_project.urls", "IDEMPOTENCY_FAILPOINTS": failpoints}
+    environment = account | {"ROOT_URLCONF": SITE, "IDEMPOTENCY_FAILPOINTS": failpoints}
     # A request can wait for an early webhook that waits for another one, and one worker may get all of them.
     with patch.dict(load_operations()), served(environment | {"CONN_MAX_AGE": "60"}, threads=4) as server:
         with override_settings(**account):
-            # For the sweeper in this process. Other tests import that module with another stand-in.
-            name = "example_project.marketplace.checkout"
-            code = find_spec(name).loader.get_code(name)
-            exec(code, {"__name__": name, "__package__": "example_project.marketplace"})
+            run_module(SITE)  # The sweeper runs in this process, and needs the operations.
         yield server
 
 
 @pytest.fixture(scope="module")
 def http(api):
-    with httpx.Client(base_url=f"{api.url}/marketplace/", headers={"Connection": "close"}, timeout=60) as client:
+    with httpx.Client(base_url=api.url, headers={"Connection": "close"}, timeout=60) as client:
         yield client
 
 
@@ -63,16 +60,14 @@ def shop(committed, api, http, stand_in, markers):
     for path in markers.values():
         path.touch()
     printed = len(api.log())
-    yield Shop(api, http, stand_in)
+    yield Shop(http, stand_in)
     print(api.log()[printed:])
 
 
 class Shop:
-    def __init__(self, api, http, stand_in):
-        self.api, self.http, self.stand_in = api, http, stand_in
-        self.token = Token.objects.create(
-            user=User.objects.create(username="ann", email="a@example.com", is_staff=True)
-        )
+    def __init__(self, http, stand_in):
+        self.http, self.stand_in = http, stand_in
+        self.token = Token.objects.create(user=User.objects.create(username="ann"))
         self.webhook_statuses = set()
 
     def post(self, path, **body):
@@ -102,19 +97,13 @@ class Shop:
         let_time_pass("default", after)
         list(sweep("default", limit=10))
 
-    def assert_books_agree(self, *, paid=0, refunded=0, transferred=0, unpaid="failed"):
+    def assert_books_agree(self, *, paid=0, refunded=0, transferred=0):
         intents = self.stand_in.all("payment_intent", status="succeeded")
         refunds, transfers = self.stand_in.all("refund", status="succeeded"), self.stand_in.all("transfer")
-        for ledger, total, books in [
-            (intents, paid, Payment.objects.filter(status="succeeded").values_list("intent", "amount")),
-            (refunds, refunded, Refund.objects.filter(status="succeeded").values_list("id", "amount")),
-            (transfers, transferred, Payment.objects.exclude(transfer="").values_list("transfer", "amount")),
-        ]:
-            assert dict(books) == {each["id"]: each["amount"] for each in ledger}
-            assert sum(each["amount"] for each in ledger) == total
-        payment = Payment.objects.get()
-        mails = self.api.log() + "".join(each.subject for each in mail.outbox)
-        assert (payment.status, mails.count(f"Receipt for {payment}")) == (("succeeded", 1) if paid else (unpaid, 0))
+        totals = [sum(each["amount"] for each in ledger) for ledger in (intents, refunds, transfers)]
+        assert totals == [paid, refunded, transferred]
+        booked = Transfer.objects.values_list("memo", flat=True)
+        assert sorted(booked) == sorted(each["id"] for each in intents + refunds + transfers)
         assert self.webhook_statuses <= {200}
         if self.stand_in.all("payment_intent"):
             assert reconcile(self.stand_in, "--step=charge") == 0
@@ -122,7 +111,7 @@ class Shop:
 
 
 def pay_and_refund(shop, amount=300):
-    return shop.post(f"payments/{shop.post('payments/', token='card').json()['id']}/refunds/", amount=amount)
+    return shop.post("refunds/", intent=shop.post("payments/", token="card").json()["id"], amount=amount)
 
 
 def pay_with(token):
@@ -130,7 +119,7 @@ def pay_with(token):
 
 
 def buy_from(seller):
-    return lambda shop: shop.post("purchases/", token="card", seller=seller)
+    return lambda shop: shop.post("payments/", token="card", seller=seller)
 
 
 FLOWS = {
@@ -199,59 +188,15 @@ def test_an_invalid_payment_is_refused_at_once(shop, stand_in, amount, token, co
     shop.assert_books_agree()
 
 
-def test_a_sepa_payment_whose_webhook_comes_first_succeeds_with_one_receipt(shop, stand_in):
-    stand_in.before_answer = lambda: shop.deliver(shop.settle())
-    assert shop.post("payments/", token="sepa").json()["status"] == "succeeded"
-    shop.assert_books_agree(paid=1000)
-
-
-@pytest.mark.parametrize("ends", [["succeeded"], ["payment_failed"], ["payment_failed", "succeeded"]], ids=str)
-@pytest.mark.parametrize(("token", "status"), [("3ds", "requires_action"), ("sepa", "processing")])
-def test_a_pending_payment_finishes_its_operation_and_is_settled_by_events(shop, stand_in, token, status, ends):
-    body = shop.post("payments/", token=token).json()
-    shop.deliver()
-    assert (body["status"], Payment.objects.get().status, "client_secret" in body) == (status, status, token == "3ds")
+@pytest.mark.parametrize("token", ["3ds", "sepa"])
+def test_a_pending_payment_finishes_its_operation(shop, token):
+    assert shop.post("payments/", token=token).status_code == 202
     assert not claims_in_flight("default").exists()
-    for end in ends:
-        stand_in.advance(*stand_in.all("payment_intent"), end)
-    shop.deliver(stand_in.take_events()[::-1])
-    shop.assert_books_agree(paid=1000 if "succeeded" in ends else 0)
-
-
-def test_a_refund_that_the_bank_returns_stays_failed(shop, stand_in):
-    pay_and_refund(shop)
-    earlier = shop.settle()
-    stand_in.change(*stand_in.all("refund"), "failed", status="failed")
-    shop.deliver(stand_in.take_events() + earlier)
-    assert Refund.objects.get().status == "failed"
 
 
 def test_a_refund_of_more_than_was_paid_is_refused(shop):
     assert pay_and_refund(shop, 1001).status_code == 402
     shop.assert_books_agree(paid=1000)
-
-
-def test_a_refund_from_the_dashboard_is_booked_and_payments_of_other_shops_are_not(shop, stand_in):
-    shop.post("payments/", token="card")
-    stand_in.add("payment_intent", {"amount": 70, "metadata": {"payment": "theirs"}}, status="processing")
-    shop.deliver(shop.settle())
-    for intent in stand_in.all("payment_intent"):
-        stand_in.create_refund({"payment_intent": intent["id"]})
-    shop.deliver()
-    assert (Payment.objects.count(), Refund.objects.get().amount, shop.webhook_statuses) == (1, 1000, {200})
-
-
-def test_a_payment_whose_row_is_missing_is_logged(shop, stand_in):
-    intent = stand_in.add("payment_intent", {"amount": 70, "metadata": {"payment": "lost"}}, status="processing")
-    shop.deliver(shop.settle())
-    assert f"{intent['id']} has succeeded, but" in shop.api.log()
-
-
-@pytest.mark.parametrize(("token", "status"), [("3ds", "canceled"), ("app", "canceled"), ("sepa", "failed")])
-def test_a_purchase_that_cannot_be_paid_at_once_is_declined(shop, token, status):
-    assert shop.post("purchases/", token=token, seller="acct_open").status_code == 402
-    shop.deliver()
-    shop.assert_books_agree(unpaid=status)
 
 
 def test_an_outage_gives_up_the_transfer_but_not_the_refund_that_undoes_the_charge(shop, stand_in):
@@ -278,15 +223,16 @@ def test_a_charge_that_cannot_be_undone_needs_review(shop, stand_in):
     assert claims_in_flight("default").filter(needs_review()).exists()
 
 
-def test_an_unsigned_event_settles_no_payment(shop):
-    shop.post("payments/", token="sepa")
+def test_an_unsigned_event_answers_no_call(shop, stand_in):
+    stand_in.faults["payment_intent"] = ["lost answer"]
+    assert shop.post("payments/", token="card").status_code == 503
     assert shop.http.post("events/", json=shop.settle()[-1]).is_client_error
-    assert Payment.objects.get().status == "processing"
+    assert not Transfer.objects.exists()
 
 
 @pytest.mark.parametrize("source", ["list", "event"])
-@pytest.mark.parametrize(("status", "responses"), [("canceled", [402]), ("processing", [409, 503])])
-def test_an_unpaid_intent_that_a_500_has_left_pays_no_seller(shop, stand_in, source, status, responses):
+@pytest.mark.parametrize(("status", "response"), [("canceled", 402), ("processing", 202)])
+def test_an_unpaid_intent_that_a_500_has_left_pays_no_seller(shop, stand_in, source, status, response):
     stand_in.faults["payment_intent"] = ["saved 500 without effect"]
     assert buy_from("acct_open")(shop).status_code == 503
     ((params, _),) = stand_in.saved.values()
@@ -295,21 +241,10 @@ def test_an_unpaid_intent_that_a_500_has_left_pays_no_seller(shop, stand_in, sou
         shop.sweep()
     else:
         shop.deliver()
-    assert shop.retry().status_code in responses
+    assert shop.retry().status_code == response
     assert "transfer" not in stand_in.posts
 
 
 def test_the_receiver_accepts_a_thin_event(shop):
     shop.deliver([THIN_EVENT])
     assert shop.webhook_statuses == {200}
-
-
-@pytest.mark.parametrize("end", ["succeeded", "canceled"])
-def test_the_receiver_books_an_authorization_and_its_end(shop, stand_in, end):
-    shop.post("payments/", token="3ds")
-    booked = []
-    for status in ("payment_failed", "requires_capture", end, "requires_capture"):  # The last event is late.
-        stand_in.advance(*stand_in.all("payment_intent"), status)
-        shop.deliver()
-        booked.append(Payment.objects.get().status)
-    assert booked == ["failed", "requires_capture", end, end]

@@ -3,14 +3,13 @@
 import subprocess
 import sys
 from functools import partial
-from types import ModuleType, SimpleNamespace
+from types import ModuleType
 
 import httpx
 from django.urls import include, path
 
 from django_idempotency import functions
 from django_idempotency.stripe import Stripe
-from example_project.marketplace.models import Order
 from tests.support.repository.releases import RELEASES
 from tests.support.repository.walkthrough import REPOSITORY, blocks_of
 
@@ -27,8 +26,6 @@ class Project:
         # Other tests paste the same functions into other modules, and @once refuses two functions of one name.
         known = {name: each for name, each in functions._functions.items() if not each.path.startswith("shop.")}
         monkeypatch.setattr(functions, "_functions", known)
-        old_payments = SimpleNamespace(objects=SimpleNamespace(create=lambda **fields: SimpleNamespace(pk=1)))
-        self.add("models", SimpleNamespace(Order=Order, Payment=old_payments))
         processor.paid, processor.failed, processor.present = "paid", "failed", lambda found: found
         settings.PROCESSOR_URL, settings.PROCESSOR_KEY = f"http://{processor.address}", "secret"
 
@@ -61,9 +58,5 @@ class Project:
     def serve(self, view, route="orders/<int:pk>/pay/"):
         """Serve the view in front of the other URLs."""
         urls = ModuleType("shop.urls")
-        if self.release == "0.6.0":  # Its recipes have no orders.
-            urls.urlpatterns = [path(route, lambda request, pk: view(request))]
-        else:
-            urls.urlpatterns = [path(route, view)]
-        urls.urlpatterns.append(path("", include(self.settings.ROOT_URLCONF)))
+        urls.urlpatterns = [path(route, view), path("", include(self.settings.ROOT_URLCONF))]
         self.settings.ROOT_URLCONF = urls
