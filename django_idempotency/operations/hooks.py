@@ -21,7 +21,7 @@ BeforeSeal = Callable[[int], None]
 
 
 class ReservableRow(Protocol):
-    def reserve(self, record_id: UUID, name: str) -> None: ...
+    def reserve(self, record_id: UUID) -> None: ...
 
     def describe(self) -> dict[str, Any]: ...
 
@@ -30,12 +30,12 @@ action_row: ContextVar[ReservableRow | None] = ContextVar("django_idempotency_ac
 """The running action sets it."""
 
 
-def note_reservation(record_id: UUID, name: str) -> dict[str, Any]:
+def note_reservation(record_id: UUID) -> dict[str, Any]:
     """Reserve the row of the running action for a new operation. Return the terms by which a sweeper finds that row."""
     row = action_row.get()
     if row is None:
         return {}
-    row.reserve(record_id, name)
+    row.reserve(record_id)
     return {RESERVATION: row.describe()}
 
 

@@ -99,7 +99,7 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
             stored = as_stored(dict(parameters), "parameters", check_field=check_field)
             require_room_for_results(stored, claim.store.alias)
         terms = note_terms(claim.policy, current().resolve(definition.policy))
-        terms |= note_schemas() | note_reservation(claim.row.id, definition.name)
+        terms |= note_schemas() | note_reservation(claim.row.id)
         return Progress(definition.name, stored, terms=terms, locale=note_locale())
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")

@@ -68,7 +68,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
             "slot = Slot(self.alias, 0, UUID(int=0))",
         ),
     ),
-    "reserved row": (Edit("operations/hooks.py", "row.reserve(record_id, name)", "pass"),),
+    "reserved row": (Edit("operations/hooks.py", "row.reserve(record_id)", "pass"),),
     "version of a changed row": (Edit("preconditions/operations.py", "has_raised = self.raise_if_changed()", "pass"),),
     "schema of an operation": (Edit("operations/run.py", "note_schemas() | ", ""),),
     "tag of an action": (Edit("preconditions/mixin.py", "needs_check=has_header", "needs_check=False"),),

@@ -15,6 +15,7 @@ from rest_framework.test import APIRequestFactory, force_authenticate
 from rest_framework.viewsets import ModelViewSet
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency.claims.slots import Slot
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from django_idempotency.functions import once
@@ -217,14 +218,26 @@ class TestActionThatSucceedsWithoutItsOperation:
         send = serve_model(model, **actions)
         return lambda name: send("post", f"1/{name}", if_match=send("get", "1")["ETag"]).status_code
 
-    def test_a_fresh_tag_pays_although_the_mail_is_unfinished(self, post):
-        assert ([post("confirm"), post("pay")], self.charge.call_count) == ([200, 201], 1)
+    @pytest.mark.parametrize("first", ["confirm", "remind"])
+    def test_a_payment_waits_for_the_mail_which_might_be_a_payment_too(self, post, first):
+        assert ([post(first), post("pay")], self.charge.call_count) == ([200, 412], 0)
 
-    def test_the_same_operation_is_refused_because_it_may_be_a_payment(self, post):
+    def test_the_same_operation_is_refused(self, post):
         assert [post("confirm"), post("confirm")] == [200, 412]
 
-    def test_a_payment_is_refused_if_the_action_wrote_nothing_before_its_mail(self, post):
-        assert ([post("remind"), post("pay")], self.charge.call_count) == ([200, 412], 0)
+
+@without_keys
+def test_the_note_by_which_0_9_0_let_another_operation_begin_is_ignored_and_released(model, serve_model):
+    charge = Mock(side_effect=[TimeoutError, "paid", "paid"])
+    card, wallet = declare_once("card", charge), declare_once("wallet", charge)
+    by_card = named("card", answer_503_if_unknown(lambda *_: card(key="order")))
+    send = serve_model(model, **by_card, **named("wallet", lambda *_: wallet(key="order")))
+    assert send("post", "1/card", if_match='"1"').status_code == 503
+    record_id = IdempotencyKey.objects.get(key="order").pk
+    assert Slot("default", f"succeeded-{record_id}", record_id).take(timedelta(days=30))
+    assert (send("post", "1/wallet", if_match='"1"').status_code, charge.call_count) == (412, 1)
+    recover_operations()
+    assert not IdempotencyKey.objects.filter(state="in_flight").exists()
 
 
 @without_keys
@@ -253,16 +266,10 @@ class TestActionThatHidesTheTimeoutOfItsPayment:
 
         return play
 
-    @pytest.mark.parametrize("saves", [None, "after"])
-    def test_a_fresh_tag_does_not_pay_in_another_way(self, pay_in_both_ways, saves):
-        assert pay_in_both_ways(200, saves=saves) == ([200, 412], 1)
-
-    def test_after_an_earlier_write_200_lets_the_other_way_charge_as_the_manual_warns(self, pay_in_both_ways):
-        assert pay_in_both_ways(200, saves="before") == ([200, 200], 2)
-
-    @pytest.mark.parametrize("status", [202, 503])
-    def test_after_an_earlier_write_202_and_503_keep_the_other_way_from_charging(self, pay_in_both_ways, status):
-        assert pay_in_both_ways(status, saves="before") == ([status, 412], 1)
+    @pytest.mark.parametrize("status", [200, 202, 503])
+    @pytest.mark.parametrize("saves", [None, "before", "after"])
+    def test_a_fresh_tag_does_not_pay_in_another_way(self, pay_in_both_ways, saves, status):
+        assert pay_in_both_ways(status, saves=saves) == ([status, 412], 1)
 
 
 @without_keys
