@@ -6,28 +6,29 @@ const seconds = (count) => new Promise((resume) => setTimeout(resume, count * 10
 
 // The key is made with the order and kept with it, so whoever reloads the page or closes the tab sends the same again.
 // The trouble "rekey" is a page that makes a new key each time it loads. Then only the order prevents a second charge.
-let order = JSON.parse(localStorage.getItem("order"));
+const readOrder = () => JSON.parse(localStorage.getItem("order"));
+let order = readOrder();
 // The last order with protection, and the last without.
 const tried = JSON.parse(localStorage.getItem("tried")) ?? {};
 let isBusy = false;
 
+// All attempts at an order go the same way, in whichever tab. So the other way takes a new order.
 async function startOrder(isProtected) {
   isBusy = true;
   if (order) show();
   const customer = await (await fetch("checkout/customers/", { method: "POST" })).json();
   order = {
-    id: customer.order, token: customer.token, key: crypto.randomUUID(),
+    id: customer.order, token: customer.token, key: crypto.randomUUID(), isProtected,
     isPaid: false, isRefused: false, said: "no answer", wait: 0, attempts: [], facts: NOTHING,
   };
+  localStorage.setItem("order", JSON.stringify(order));
   isBusy = false;
-  $("#protection").checked = isProtected;
   show();
 }
 
 async function pay() {
   let trouble = "nothing"; // Only the first attempt goes wrong.
   if (!order.attempts.length) {
-    order.isProtected = $("#protection").checked;
     order.trouble = trouble = $("[name=trouble]:checked").value;
   } else {
     order.attempts.at(-1).facts ??= order.facts; // None came if the page was left.
@@ -87,12 +88,11 @@ async function refreshFacts() {
 }
 
 function show() {
+  if (readOrder()?.id !== order.id) return location.reload(); // Another tab has started a new order.
   localStorage.setItem("order", JSON.stringify(order));
   const isUnderWay = order.attempts.length > 0;
-  if (isUnderWay) {
-    if (!isBusy) $("#protection").checked = order.isProtected; // If busy, it may be set for the next order.
-    $(`[value=${order.trouble}]`).checked = true;
-  }
+  if (isUnderWay) $(`[value=${order.trouble}]`).checked = true;
+  if (!isBusy) $("#protection").checked = order.isProtected; // If busy, it may be set for the next order.
   $("#protection").disabled = isBusy;
   $("#troubles").disabled = isUnderWay;
   $("#on").textContent = $("#protection").checked ? "on" : "off";
@@ -101,7 +101,7 @@ function show() {
   $("#again").hidden = isBusy || !isUnderWay;
   $("#again").textContent = shouldOfferProtection() ? "New order, with protection" : "New order";
   $("#rows").replaceChildren(...[null, ...order.attempts].map(asRow));
-  if (isUnderWay) tried[order.isProtected] = order;
+  if (isUnderWay) tried[Boolean(order.isProtected)] = order;
   localStorage.setItem("tried", JSON.stringify(tried));
   Object.values(tried).forEach(showResult);
 }
@@ -153,11 +153,10 @@ const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 
 $("#pay").addEventListener("click", pay);
 $("#protection").addEventListener("change", async ({ target }) => {
-  if (!order.attempts.length) return show();
-  // All attempts of an order go the same way, so the other way takes a new order.
   await startOrder(target.checked);
   target.focus();
 });
+addEventListener("storage", () => readOrder()?.id === order.id || location.reload());
 $("#again").addEventListener("click", async () => {
   await startOrder(order.isProtected || shouldOfferProtection());
   $("#pay").focus();

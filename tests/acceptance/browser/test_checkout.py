@@ -166,6 +166,7 @@ def test_after_a_reload_with_a_new_key_the_order_refuses_a_second_charge(browser
 
     before = len(processor.control.effects())
     browser.one("#protection").click()
+    until_ready(browser)
     browser.one("[value=rekey]").click()
     browser.one("#pay").click()
     assert until_ready(browser) == "No answer. Try again"
@@ -191,6 +192,47 @@ def test_the_switch_starts_a_new_order_after_a_payment(browser, processor):
         assert len(processor.control.effects()) == before + charges
 
 
+def test_the_switch_survives_a_reload(browser):
+    browser.one("#protection").click()
+    until_ready(browser)
+    browser.open("/")
+    until_ready(browser)
+    assert browser.one("#protection").is_selected()
+
+
+@pytest.mark.parametrize("switched_in", [0, 1], ids=["before the second tab opens", "in the second tab"])
+def test_with_protection_two_tabs_pay_once(browser, processor, switched_in):
+    def is_protected():
+        try:
+            return browser.one("#protection").is_selected()
+        except WebDriverException:  # the page is being reloaded
+            return False
+
+    before, tabs = len(processor.control.effects()), [browser.driver.current_window_handle]
+    if switched_in == 0:
+        browser.one("#protection").click()
+        until_ready(browser)
+    browser.driver.switch_to.new_window("tab")
+    tabs.append(browser.driver.current_window_handle)
+    try:
+        browser.open("/")
+        until_ready(browser)
+        if switched_in == 1:
+            browser.one("#protection").click()
+        for tab in tabs:
+            browser.driver.switch_to.window(tab)
+            eventually(is_protected, "the tab has protection")
+        for tab in tabs:
+            browser.driver.switch_to.window(tab)
+            pay(browser)
+            until_said(browser, "#with", "YOU PAID ONCE")
+    finally:
+        browser.driver.switch_to.window(tabs[1])
+        browser.driver.close()
+        browser.driver.switch_to.window(tabs[0])
+    assert len(processor.control.effects()) == before + 1
+
+
 def test_the_button_tells_an_error_from_silence(browser):
     browser.one("[value=bank]").click()
     browser.one("#pay").click()
@@ -206,6 +248,7 @@ def test_without_scripts_it_says_what_to_do(browser):
 def test_by_keyboard_alone(browser):
     assert browser.tab() == browser.one("#protection")
     browser.press(Keys.SPACE)
+    until_ready(browser)
     assert browser.tab() == browser.one("#pay")
     browser.press(Keys.ENTER)
     assert until_ready(browser) == "No answer. Try again"
