@@ -107,7 +107,12 @@ WEBHOOK_SECRETS = env.dict(
 
 # Card payments need the URL of the card processor. The timeout is in seconds.
 PROCESSOR_URL = env.str("PROCESSOR_URL", default="")
+PROCESSOR_KEY = env.str("PROCESSOR_KEY", default="only-for-the-example")
 PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
+
+# With the URL of a bank, /runs/ pays many payees.
+BANK_URL = env.str("BANK_URL", default="")
+BANK_KEY = env.str("BANK_KEY", default="only-for-the-example")
 
 # With an API key, /shop/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
 STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")

@@ -2,6 +2,9 @@
 
 A charge only writes to the database: ``views`` calls ``services``, which calls ``ledger``.
 
-A card payment also calls another system: ``views`` calls ``operations``, which uses ``orders`` or ``cards`` for
-the database, and ``processor`` for the HTTP requests.
+A top-up by card also calls another system: ``views`` calls ``operations``, which uses ``cards`` for the database,
+and ``processor`` for the HTTP requests.
+
+An order is paid once, under whatever keys: ``views`` or ``pages`` call ``checkout``, which uses ``orders`` for the
+database, and ``gateway`` for the HTTP requests. ``order_admin``, ``refunds`` and ``jobs`` belong to that recipe too.
 """

@@ -1,4 +1,4 @@
-"""The admin. Payments are read-only here, so that money only moves through the ledger."""
+"""The admin. The accounts and their payments are read-only here, so that money only moves through the ledger."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from django.contrib import admin
 from django.http import HttpRequest
 from rest_framework.authtoken.models import TokenProxy
 
+from . import order_admin  # noqa: F401 - registers orders and their payments
 from .models import Account, CardPayment, Charge, LedgerEntry, Refund, Subscription, Transfer
 from .money import format_money
 

@@ -10,6 +10,7 @@ from django.core.validators import RegexValidator
 from django.db import models
 from django.db.models import Q, Sum
 from django.db.models.functions import Coalesce
+from django.utils import timezone
 
 from .money import format_money
 
@@ -174,27 +175,58 @@ class CardPayment(models.Model):
 
 
 class Order(models.Model):
-    """A purchase that is paid once by card, under whatever keys. Only ``orders`` changes it."""
+    """A purchase. No column says whether it is paid, so no ``save()`` can reopen it."""
 
     CURRENCY = "EUR"
-
-    class Status(models.TextChoices):
-        OPEN = "open"
-        PAYING = "paying"
-        """An attempt may have charged the card, so no other may begin."""
-        PAID = "paid"
 
     # A processor may get the id as a reference. A restored database could give out a serial number again.
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     amount = models.PositiveIntegerField(help_text="In euro cents.")
-    status = models.CharField(max_length=10, choices=Status, default=Status.OPEN)
-    attempt = models.CharField(max_length=36, blank=True, help_text="The latest attempt to pay it.")
-    attempted_at = models.DateTimeField(null=True, blank=True, help_text="When the latest attempt began.")
-    charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of its payment.")
 
     def __str__(self) -> str:
         return f"Order {self.pk}"
+
+    @property
+    def status(self) -> str:
+        """Return "open", "paying" or "paid", as the database has it now."""
+        return Payment.objects.filter(order=self).values_list("status", flat=True).first() or "open"
+
+
+class Payment(models.Model):
+    """The only payment of an order that has succeeded, or still can. It is inserted before any money moves."""
+
+    order = models.OneToOneField(Order, on_delete=models.PROTECT)
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=10, default="paying", help_text="paying or paid")
+    attempt = models.CharField(max_length=36, blank=True, help_text="The key that the processor has got.")
+    attempted_at = models.DateTimeField(default=timezone.now)
+    charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of the payment.")
+
+    def __str__(self) -> str:
+        return f"The payment of order {self.order_id}"
+
+    @property
+    def refunded(self) -> int:
+        return sum(refund.amount for refund in self.refunds.filter(status="refunded"))
+
+
+class OrderRefund(models.Model):
+    """A full or partial refund of an order's payment. It is inserted before any money moves."""
+
+    payment = models.ForeignKey(Payment, on_delete=models.PROTECT, related_name="refunds")
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=10, default="refunding", help_text="refunding, refunded or failed")
+    attempt = models.CharField(max_length=36, help_text="The key and the reference that the processor has got.")
+    attempted_at = models.DateTimeField(default=timezone.now)
+
+    class Meta:
+        constraints = (
+            models.UniqueConstraint(name="one_unfinished_refund", fields=("payment",), condition=Q(status="refunding")),
+        )
+
+    def __str__(self) -> str:
+        return f"{self.status} {format_money(self.amount, Order.CURRENCY)}"
 
 
 class Subscription(models.Model):

@@ -4,7 +4,7 @@ Each is an operation: a function that stores the result of each step. If it is i
 sweeper (a periodic job) runs it again from the top. A finished step then returns its stored result instead of running
 again.
 
-Copy ``pay_order`` for a checkout. It charges once for each order, even if a reload of the page sends a new key.
+For a checkout, copy ``checkout`` and ``refunds``. They move money once for each order, even under several keys.
 
 Copy ``card_payment`` only where a new key means a new payment, as for a top-up. It has no order, and charges once for
 each key, for as long as that key is kept. ``billing`` adds what a month of a subscription needs.
@@ -24,7 +24,6 @@ from django_idempotency.operations import (
     Declined,
     DidNotHappen,
     Happened,
-    NotExecuted,
     Op,
     Record,
     Unknown,
@@ -32,59 +31,9 @@ from django_idempotency.operations import (
 )
 from django_idempotency.outbox import stage
 
-from . import cards, orders, processor, tasks
-from .models import CardPayment, Order
+from . import cards, checkout, processor, refunds, tasks  # noqa: F401 - the sweeper looks for operations only here
+from .models import CardPayment
 from .serializers import CardPaymentSerializer
-
-
-def look_up_order(record: Record) -> Happened | DidNotHappen | Unknown:
-    """Ask the processor whether it has charged the card for an order, when the outcome of "charge" is unknown."""
-    charges = processor.look_up(key=record.progress.open_call.key)
-    if not charges:
-        # The processor forgets a key after a day, but keeps the reference, which is the id of the order.
-        # A decline with that reference may be of an earlier attempt, and must not reopen the order under this one.
-        of_order = processor.look_up(reference=record.progress.parameters["order"])
-        charges = [charge for charge in of_order if charge["status"] == "succeeded"]
-    return _read_outcome(charges)
-
-
-@operation(
-    "payments.pay_order",
-    # The processor charges once for each key, and remembers a key for a day. So a call can safely be sent again.
-    downstream_takes_keys=True,
-    downstream_retention=timedelta(days=1),
-    resolver=look_up_order,
-    call_timeout=timedelta(seconds=settings.PROCESSOR_TIMEOUT),
-)
-def pay_order(op: Op, *, order: str, card: str) -> Answer:
-    """Charge a card for the order with the id ``order``, unless another key has paid it or is paying it."""
-    # 1. Begin the order's one attempt. A phase is a database transaction.
-    attempt = op.derived_key("charge")
-    amount = op.phase("begin", lambda: orders.begin(order, attempt))
-    if amount is None:
-        return op.finish(lambda: {"detail": "This order is paid, or is being paid."}, status=409)
-
-    # 2. Charge the card. If the outcome stays unknown, the client gets 503, and the order goes on refusing other keys.
-    try:
-        charge = op.call("charge", lambda key: charge_order(order, amount, card, op.call_timeout, key))
-    except Declined:  # Also raised when a call that was never executed is given up.
-        return op.finish(lambda: orders.reopen(order, attempt), status=402)
-
-    # 3. Book it. The same transaction stores the response, which every retry gets from now on.
-    return op.finish(lambda: orders.book(order, charge["id"]))
-
-
-def charge_order(order_id: str, amount: int, card: str, timeout: float, key: str) -> dict[str, Any]:
-    """Ask the processor to charge the card, and tell ``op.call`` how that ended."""
-    try:
-        return processor.charge(
-            amount=amount, currency=Order.CURRENCY, reference=order_id, card=card, key=key, timeout=timeout
-        )
-    except processor.Declined as declined:
-        raise Declined(declined.result) from declined
-    except (processor.NotReached, processor.Refused) as error:
-        # No decline, because an earlier request with this key may have charged the card.
-        raise NotExecuted({"error": str(error)}) from error
 
 
 def look_up(record: Record) -> Happened | DidNotHappen | Unknown:

@@ -1,46 +1,117 @@
 """The database writes of paying an order. Nothing here calls the processor.
 
-A customer who reloads the page sends a new key, so the order itself must allow only one attempt at a time.
+A customer who reloads the page sends a new key, so the order itself allows only one attempt at a time: each way to pay
+inserts the order's only ``Payment`` before any money moves. Each function locks the order first, so none can deadlock
+with another.
 """
 
 from __future__ import annotations
 
 import logging
+from uuid import UUID
 
 from django.db import transaction
-from django.utils import timezone
+from django.db.models import Q
 
 from . import ledger
-from .models import Account, Order, Transfer
+from .models import Account, Order, Payment, Transfer
 
 logger = logging.getLogger(__name__)
 
 
-def begin(order_id: str, attempt: str) -> int | None:
-    """Return the amount to charge, or None if the order is paid or being paid."""
-    # One conditional UPDATE, which only one of several simultaneous requests can win.
-    open_order = Order.objects.filter(pk=order_id, status=Order.Status.OPEN)
-    has_begun = open_order.update(status=Order.Status.PAYING, attempt=attempt, attempted_at=timezone.now())
-    return Order.objects.get(pk=order_id).amount if has_begun else None
+def lock(order: UUID | str) -> Order:
+    """Lock the order until the transaction ends."""
+    return Order.objects.select_for_update().get(pk=order)
+
+
+def lock_if_open(order: UUID | str) -> Order | None:
+    """Lock the order, and return it unless it is paid or being paid. Change an order only after this call."""
+    locked = lock(order)
+    return locked if locked.status == "open" else None
 
 
 @transaction.atomic
-def book(order_id: str, charge_id: str) -> dict[str, str]:
-    """Mark the order as paid, credit the shop, and return the body of the response."""
-    # An order that somebody has reopened is booked too, so that it cannot be paid again.
-    unpaid = Order.objects.filter(pk=order_id, status__in=[Order.Status.OPEN, Order.Status.PAYING])
-    if not unpaid.update(status=Order.Status.PAID, charge=charge_id):
-        logger.error("Order %s was changed during its payment %s.", order_id, charge_id)
+def add_to_cart(order: UUID | str, price: int) -> bool:
+    """Return False, and change nothing, if the order is paid or being paid."""
+    locked = lock_if_open(order)
+    if locked is None:
+        return False
+    locked.amount += price
+    locked.save()
+    return True
 
-    # In either case: the processor has the money.
-    order = Order.objects.get(pk=order_id)
-    external = Account.objects.house(Account.Kind.EXTERNAL, Order.CURRENCY)
-    revenue = Account.objects.house(Account.Kind.REVENUE, Order.CURRENCY)
-    ledger.post(Transfer.Kind.CARD, {external: -order.amount, revenue: order.amount}, memo=str(order))
+
+@transaction.atomic
+def begin(order: UUID | str, attempt: str, shown: int | None = None) -> int | None:
+    """Return the amount to charge, or None if the order is not open, or the customer was shown another amount."""
+    locked = lock_if_open(order)
+    if locked is None or shown not in (None, locked.amount):
+        return None
+    return Payment.objects.create(order=locked, attempt=attempt, amount=locked.amount).amount
+
+
+@transaction.atomic
+def wait(order: UUID | str, attempt: str, charge: str, amount: int) -> dict[str, str]:
+    """Keep the id of a pending charge, by which ``jobs`` asks for it. Return the body of the response."""
+    if payment := _find_or_restore(lock(order), attempt, charge, amount):
+        payment.charge = charge
+        payment.save()
+    return {"status": "paying"}
+
+
+@transaction.atomic
+def book(order: UUID | str, attempt: str, charge: str, amount: int) -> dict[str, str]:
+    """Mark the attempt as paid, unless that is done. Return the body of the response."""
+    locked = lock(order)
+    payment = _find_or_restore(locked, attempt, charge, amount)
+    if payment is None:
+        post_to_ledger(locked, amount)  # The order is not fulfilled again, but the shop has the money.
+    elif payment.status == "paying":
+        payment.status, payment.charge = "paid", charge
+        payment.save()
+        _fulfil(locked, payment)
     return {"status": "paid"}
 
 
-def reopen(order_id: str, attempt: str) -> dict[str, str]:
-    """Let a new key pay the order, unless a later attempt has begun. Return the body of the response."""
-    Order.objects.filter(pk=order_id, status=Order.Status.PAYING, attempt=attempt).update(status=Order.Status.OPEN)
+@transaction.atomic
+def reopen(order: UUID | str, attempt: str) -> dict[str, str]:
+    """End an attempt that can no longer succeed, so that a new key can pay. Return the body of the response."""
+    Payment.objects.filter(order=lock(order), attempt=attempt, status="paying").delete()
     return {"status": "declined"}
+
+
+@transaction.atomic
+def book_transfer(order: UUID | str, amount: int) -> Payment | None:
+    """Book money that has come another way. Return None if the order is not open, or has another amount."""
+    locked = lock_if_open(order)
+    if locked is None or locked.amount != amount:
+        return None
+    payment = Payment.objects.create(order=locked, amount=amount, status="paid")
+    _fulfil(locked, payment)
+    return payment
+
+
+def _find_or_restore(order: Order, attempt: str, charge: str, amount: int) -> Payment | None:
+    """Return the payment that ``begin`` has inserted. If somebody has deleted or changed it, tell a person."""
+    of_attempt = Payment.objects.filter(order=order, attempt=attempt)
+    if payment := of_attempt.filter(Q(status="paying") | Q(charge=charge)).first():
+        return payment
+    logger.error("%s has no payment for the charge %s. Refund it if the order is paid twice.", order, charge)
+    if order.status != "open":
+        return None
+    return Payment.objects.create(order=order, attempt=attempt, amount=amount)  # So that nobody pays it again.
+
+
+def _fulfil(order: Order, payment: Payment) -> None:
+    """Runs once for each order, however it was paid. Stage your shipment and your receipt here."""
+    if payment.amount != order.amount:
+        logger.error("%s was changed during its payment of %s cents.", order, payment.amount)
+    post_to_ledger(order, payment.amount)
+
+
+def post_to_ledger(order: Order, amount: int) -> None:
+    """Credit the shop in the example's own books. The amount of a refund is negative."""
+    external = Account.objects.house(Account.Kind.EXTERNAL, Order.CURRENCY)
+    revenue = Account.objects.house(Account.Kind.REVENUE, Order.CURRENCY)
+    kind = Transfer.Kind.CARD if amount > 0 else Transfer.Kind.REFUND
+    ledger.post(kind, {external: -amount, revenue: amount}, memo=str(order))

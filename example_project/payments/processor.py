@@ -1,4 +1,4 @@
-"""The HTTP client for the card processor.
+"""The HTTP client for top-ups by card. For a checkout, copy ``gateway`` instead.
 
 It never retries. The operation in ``operations.py`` decides when a request may be sent again.
 """

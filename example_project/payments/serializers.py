@@ -12,7 +12,7 @@ LARGEST_AMOUNT = 10**12
 """In minor units. The limit keeps sums of many amounts within a 64-bit integer."""
 
 PRICES = {"coffee": 20_00, "tea": 8_00}
-"""In euro cents. The client names a product, and never the amount of an order."""
+"""In euro cents. The client names a product, and never sets the amount of an order."""
 
 
 class AmountField(serializers.IntegerField):
@@ -101,6 +101,7 @@ class OrderRequest(serializers.Serializer[Any]):
 
 class PayOrderRequest(serializers.Serializer[Any]):
     card = serializers.CharField(max_length=100)
+    amount = AmountField(help_text="As the customer has seen it. It is only compared with that of the order.")
 
 
 class TopUpRequest(serializers.Serializer[Any]):

@@ -15,6 +15,7 @@ from uuid import UUID
 from django.contrib.auth.models import User
 from django.db.models import QuerySet
 from django.shortcuts import get_object_or_404
+from django.utils.cache import add_never_cache_headers
 from rest_framework import mixins, status, viewsets
 from rest_framework.decorators import action, api_view
 from rest_framework.exceptions import APIException, ValidationError
@@ -25,8 +26,9 @@ from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin, idempotent
 
 from . import ledger, services
+from .checkout import pay_order
 from .models import Account, CardPayment, Charge, Order
-from .operations import card_payment, pay_order
+from .operations import card_payment
 from .serializers import (
     PRICES,
     AccountSerializer,
@@ -155,6 +157,12 @@ class OrderViewSet(IdempotencyMixin, mixins.RetrieveModelMixin, viewsets.Generic
     def get_queryset(self) -> QuerySet[Order]:
         return Order.objects.filter(owner_id=self.request.user.pk)
 
+    def retrieve(self, request: Request, *args: Any, **kwargs: Any) -> Response:
+        """Show an order. A page asks again and again while it is being paid, so no cache may keep the response."""
+        response = super().retrieve(request, *args, **kwargs)
+        add_never_cache_headers(response)
+        return response
+
     def create(self, request: Request) -> Response:
         """Order a product, at the shop's price."""
         serializer = OrderRequest(data=request.data)
@@ -167,13 +175,17 @@ class OrderViewSet(IdempotencyMixin, mixins.RetrieveModelMixin, viewsets.Generic
     @action(detail=True, methods=["post"])
     @idempotent(mode=IdempotencyMode.PHASED)
     def pay(self, request: Request, pk: str | None = None) -> Response:
-        """Pay by card. While the order is paid or being paid, another key gets 409. After a 402, a new key can pay."""
+        """Pay by card. The response is 409 if the order is paid, is being paid, or has another amount by now.
+
+        After a 402, a new key can pay. After a 202, the payment is pending.
+        """
         order = self.get_object()
         serializer = PayOrderRequest(data=request.data)
         serializer.is_valid(raise_exception=True)
+        data = serializer.validated_data
 
         # Do not check the order's status here. That would refuse the retry of the attempt that is paying it.
-        answer = pay_order(order=str(order.pk), card=serializer.validated_data["card"])
+        answer = pay_order(order=str(order.pk), card=data["card"], shown=data["amount"])
         return Response(answer.data, status=answer.status)
 
 

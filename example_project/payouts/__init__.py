@@ -1,1 +1,4 @@
-"""The models of the guide "Pay many payees". Its task and its views are in ``docs/how-to/batches.md``."""
+"""Pays many payees: ``views`` saves a run and stages a task for each payout, and ``operations`` is that task.
+
+It uses ``payouts`` for the database, and ``bank`` for the HTTP requests.
+"""

@@ -15,10 +15,10 @@ from rest_framework.response import Response
 
 from django_idempotency.models import IdempotencyKey
 
-from ...payments import cards, orders, processor
+from ...payments import cards, gateway, processor
 from ...payments.factories import OrderFactory, TokenFactory
-from ...payments.models import Account, Order
-from ...payments.operations import authorise, charge_order
+from ...payments.models import Account, Order, Payment
+from ...payments.operations import authorise
 from ...payments.serializers import CardPaymentRequest, CardPaymentSerializer, PayOrderRequest
 
 _FOLDER = Path(__file__).parent
@@ -53,8 +53,11 @@ def pay_order_unprotected(request: Request, pk: UUID) -> Response:
     serializer = PayOrderRequest(data=request.data)
     serializer.is_valid(raise_exception=True)
     card = serializer.validated_data["card"]
-    charge = charge_order(str(order.pk), order.amount, card, settings.PROCESSOR_TIMEOUT, key=str(uuid4()))
-    return Response(orders.book(str(order.pk), charge["id"]), status=201)
+    charge = gateway.charge(str(order.pk), order.amount, card, key=str(uuid4()), timeout=settings.PROCESSOR_TIMEOUT)
+    Payment.objects.get_or_create(
+        order=order, defaults={"amount": order.amount, "status": "paid", "charge": charge["id"]}
+    )
+    return Response({"status": "paid"}, status=201)
 
 
 @api_view(["POST"])

@@ -22,7 +22,7 @@ def test_the_printed_test_of_two_keys_passes_on_the_example(db, printed_test):
 
 @pytest.mark.parametrize("refused", [[], ["paid"]], ids=["no guard", "only a paid order is refused"])
 def test_the_printed_test_of_two_keys_fails_if_a_second_attempt_can_begin(db, printed_test, monkeypatch, refused):
-    def begin(order_id, attempt):
+    def begin(order_id, attempt, shown):
         order = Order.objects.get(pk=order_id)
         return None if order.status in refused else order.amount
 

@@ -33,7 +33,9 @@ def pay(order, key, card="good", **more):
     url = f"/api/orders/{order.pk}/pay/"
     # The processor remembers the keys of earlier tests, whose users may have had the same id.
     headers = {"Idempotency-Key": f"{key}-{order.pk}"}
-    return client_of(order.owner).post(url, {"card": card, **more}, format="json", headers=headers)
+    return client_of(order.owner).post(
+        url, {"card": card, "amount": order.amount, **more}, format="json", headers=headers
+    )
 
 
 def status_of(order):
@@ -47,7 +49,7 @@ def charged(control, order):
 def test_the_client_names_neither_the_price_of_an_order_nor_the_amount_of_its_charge(control):
     created = client_of(UserFactory()).post("/api/orders/", {"product": "tea", "amount": 1}, format="json")
     order = Order.objects.get(pk=created.json()["id"])
-    assert pay(order, "first", amount=1).status_code == 201
+    assert [pay(order, "first", amount=1).status_code, pay(order, "second").status_code] == [409, 201]
     assert charged(control, order) == [8_00]
     assert ledger.balance(Account.objects.house(Account.Kind.REVENUE, "EUR")) == 8_00
 
@@ -113,19 +115,10 @@ def test_a_charge_that_was_voided_before_it_was_looked_up_reopens_the_order(orde
     assert (answer.status, status_of(order)) == (402, "open")
 
 
-def test_a_charge_for_an_order_that_staff_have_marked_as_paid_is_logged_and_reaches_the_ledger(order, control, caplog):
-    control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
-    assert pay(order, "first").status_code == 503
-    Order.objects.update(status="paid", charge="cash")
-    recover_operations()
-    assert (Order.objects.get().charge, caplog.text.count("was changed during its payment")) == ("cash", 1)
-    assert ledger.balance(Account.objects.house(Account.Kind.REVENUE, "EUR")) == order.amount
-
-
 def test_an_order_keeps_the_time_at_which_its_attempt_began(order):
     before = timezone.now()
     orders.begin(order.pk, "first")
-    assert Order.objects.get().attempted_at >= before
+    assert order.payment.attempted_at >= before
 
 
 def test_an_old_attempt_cannot_reopen_an_order_under_a_new_one(order):

@@ -9,7 +9,7 @@ import pytest
 
 from django_idempotency.discovery.endpoints import find_endpoints
 from example_project.demo.provider import make_signed_headers
-from example_project.payments import processor
+from example_project.payments import gateway, processor
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory, OrderFactory
 from example_project.payments.models import Account, Charge, Order, Refund, Transfer
 
@@ -53,7 +53,18 @@ def place_order(account, control):
 
 def pay_order(account, control):
     order = OrderFactory(owner=account.owner)
-    return f"/api/orders/{order.pk}/pay/", {"data": {"card": "good"}, "effects": lambda: len(control.effects())}
+    body = {"card": "good", "amount": order.amount}
+    return f"/api/orders/{order.pk}/pay/", {"data": body, "effects": lambda: len(control.effects())}
+
+
+def pay_by_form(account, control):
+    order = OrderFactory(owner=account.owner)
+    fields = {"card": "good", "amount": order.amount}
+    return f"/orders/{order.pk}/pay/", {
+        "data": fields,
+        "format": "multipart",
+        "effects": lambda: len(control.effects()),
+    }
 
 
 def top_up(account, control):
@@ -82,6 +93,7 @@ ENDPOINTS = {
     "/api/moves/": move,
     "/api/orders/": place_order,
     "/api/orders/<pk>/pay/": pay_order,
+    "/orders/<uuid:pk>/pay/": pay_by_form,
     "/webhooks/<slug:provider>/": deposit,
 }
 
@@ -96,11 +108,11 @@ def test_an_endpoint_is_safe_to_retry(own_flush, retry_safety, control, prepare,
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("prepare", [pay_by_card, pay_order])
-def test_a_card_payment_sends_the_same_after_lost_commits(own_flush, retry_safety, control, prepare):
+@pytest.mark.parametrize(("prepare", "client"), [(pay_by_card, processor), (pay_order, gateway)])
+def test_a_card_payment_sends_the_same_after_lost_commits(own_flush, retry_safety, control, prepare, client):
     account = AccountFactory()
     url, request = prepare(account, control)
-    with mock.patch.object(processor, "charge", wraps=processor.charge) as charge:
+    with mock.patch.object(client, "charge", wraps=client.charge) as charge:
         report = retry_safety.check(url, user=account.owner, sent=lambda: charge.call_args_list, **request)
     assert "from scratch: 201. Effects: 1" in str(report)
 

@@ -1,4 +1,4 @@
-"""A card processor on loopback that takes keys, and finds and cancels payments by their reference.
+"""A card processor on loopback that takes keys, and finds and cancels payments.
 
 A token that begins with "declined" fails, and one that begins with "slow" stays pending. Any other pays.
 It is the imaginary processor of the guide, so all its behaviour is assumed.
@@ -29,6 +29,11 @@ class Bank(ThreadingHTTPServer):
     def __exit__(self, *exc_info):
         self.shutdown()
         self.server_close()
+
+    def imitate_the_example(self):
+        """Answer as the processor of ``example_project/payments/gateway.py``."""
+        self.paid, self.failed = "succeeded", "declined"
+        self.present = lambda found: {"charges": found}
 
     def reset(self):
         self.payments, self.by_key, self.cancelled, self.keys_sent = [], {}, set(), []
@@ -61,9 +66,9 @@ class Bank(ThreadingHTTPServer):
 
     def pay(self, key, asked):
         if key not in self.by_key:
-            token = asked.get("token") or asked["card"]
+            token = asked.get("token") or asked.get("account") or asked["card"]
             status = self.paid
-            if token.startswith("declined") or asked["reference"] in self.cancelled:
+            if token.startswith("declined") or key in self.cancelled:
                 status = self.failed
             elif token.startswith("slow"):
                 status = "pending"
@@ -76,17 +81,16 @@ class Bank(ThreadingHTTPServer):
     def refund(self, key, asked, fault):
         """It refunds a payment as often as it is asked to, so that only the shop can prevent a second refund."""
         if key not in self.by_key:
-            _, payment = self.retrieve(asked["payment"])
             status = {"declined refund": "failed", "slow refund": "pending"}.get(fault, "succeeded")
-            self.by_key[key] = {"key": key, "amount": payment["amount"], "status": status}
+            self.by_key[key] = {**asked, "key": key, "status": status}
             self.refunds.append(self.by_key[key])
         return 201, self.by_key[key]
 
-    def cancel(self, reference):
-        found = [payment for payment in self.payments if payment["reference"] == reference]
+    def cancel(self, key):
+        found = [payment for payment in self.payments if payment["key"] == key]
         if any(payment["status"] == self.paid for payment in found):
             return 409, {}
-        self.cancelled.add(reference)
+        self.cancelled.add(key)
         for payment in found:
             payment["status"] = self.failed
         return 200, {}
@@ -94,6 +98,9 @@ class Bank(ThreadingHTTPServer):
     def retrieve(self, payment_id):
         found = [payment for payment in self.payments if payment["id"] == payment_id]
         return (200, found[0]) if found else (404, {})
+
+    def search_refunds(self, query):
+        return 200, {"refunds": [refund for refund in self.refunds if refund.items() >= query.items()]}
 
     def search(self, query):
         if self.search_is_down:
@@ -107,8 +114,10 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         url = urlsplit(self.path)
         with self.server.lock:
-            if url.path.startswith("/payments/"):
+            if url.path.startswith(("/payments/", "/charges/")):
                 self.respond(*self.server.retrieve(url.path.split("/")[2]))
+            elif url.path == "/refunds":
+                self.respond(*self.server.search_refunds(dict(parse_qsl(url.query))))
             else:
                 self.respond(*self.server.search(dict(parse_qsl(url.query))))
 

@@ -1,0 +1,60 @@
+"""An order's page and its payment form, for a shop without an API."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from uuid import UUID
+
+from django import forms
+from django.contrib.auth.decorators import login_required
+from django.http import HttpRequest, HttpResponse
+from django.shortcuts import get_object_or_404, redirect
+from django.template.response import TemplateResponse
+from django.views.decorators.cache import never_cache
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_form
+
+from .checkout import pay_by_form
+from .models import Order
+from .money import format_money
+
+LOGIN_URL = "rest_framework:login"
+
+
+class PaymentForm(forms.Form):
+    # Hide this field, and let the processor's script put its token there. It must never hold a card's number.
+    card = forms.CharField(max_length=100, label="Card token")
+    amount = forms.IntegerField(min_value=1, widget=forms.HiddenInput)
+
+
+def from_form_and_card(request: HttpRequest) -> str | None:
+    """Make a new key for each new token.
+
+    The customer types the card into the processor's iframe, where forms.js sees no change. With ``from_form`` alone,
+    whoever goes back and corrects the card would get 422. Two tokens are two requests now, so use this function only
+    where an order prevents the second charge.
+    """
+    key = from_form(request)
+    return sha256(f"{key} {request.POST.get('card')}".encode()).hexdigest() if key else None
+
+
+@login_required(login_url=LOGIN_URL)
+@idempotent_view(key=from_form_and_card, mode=IdempotencyMode.PHASED, duplicates_wait=True)
+def pay(request: HttpRequest, pk: UUID) -> HttpResponse:
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    form = PaymentForm(request.POST or None)
+    if form.is_valid():
+        answer = pay_by_form(order=str(order.pk), card=form.cleaned_data["card"], shown=form.cleaned_data["amount"])
+        return redirect(answer.data)
+    context = {"form": form, "order": order, "price": format_money(order.amount, Order.CURRENCY)}
+    return TemplateResponse(request, "payments/pay.html", context)
+
+
+@never_cache
+@login_required(login_url=LOGIN_URL)
+def show_order(request: HttpRequest, pk: UUID) -> HttpResponse:
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    context = {"order": order, "status": order.status, "price": format_money(order.amount, Order.CURRENCY)}
+    return TemplateResponse(request, "payments/order.html", context)

@@ -1,0 +1,87 @@
+"""Refunds of an order's payment.
+
+Staff name the total that shall have been refunded, and not the amount to send now. A second click or an old tab then
+asks for a total that is already reached, and refunds nothing more.
+"""
+
+from __future__ import annotations
+
+import logging
+from uuid import UUID, uuid4
+
+from django.db import transaction
+
+from django_idempotency.functions import once
+from django_idempotency.operations import Answer, Declined, DidNotHappen, Happened, Op, Record, operation
+
+from . import gateway, orders
+from .checkout import CALL_TIMEOUT
+from .models import OrderRefund, Payment
+
+logger = logging.getLogger(__name__)
+
+
+def find_refund(record: Record) -> Happened | DidNotHappen:
+    refund = gateway.find_refund(record.progress.open_call.key)
+    return Happened(refund, declined=refund["status"] in gateway.FAILED) if refund else DidNotHappen()
+
+
+@once(key=lambda **_: str(uuid4()))  # A key of the order and the total would replay a decline to each later click.
+@operation(
+    "payments.refund_order",
+    downstream_takes_keys=True,
+    downstream_retention=gateway.KEY_RETENTION,
+    resolver=find_refund,
+    call_timeout=CALL_TIMEOUT,
+)
+def refund_order(op: Op, *, order: str, charge: str, total: int | None = None) -> Answer:
+    """Refund what is missing of ``total``, by default of the whole charge."""
+    attempt = op.derived_key("refund")
+    if not op.phase("begin", lambda: begin(order, charge, attempt, total)):
+        return op.finish(lambda: None, status=409)
+
+    def send(key: str) -> gateway.Document:
+        amount = OrderRefund.objects.get(payment__order=order, attempt=attempt).amount
+        return gateway.refund(charge, amount, key=key, timeout=op.call_timeout)
+
+    try:
+        refund = op.call("refund", send)
+    except Declined:  # Also raised when a call that was never executed is given up, as after five minutes of 401.
+        return op.finish(lambda: fail(order, attempt), status=402)
+    if refund["status"] in gateway.PAID:
+        return op.finish(lambda: book(order, attempt))
+    return op.finish(lambda: None, status=202)
+
+
+@transaction.atomic
+def begin(order: UUID | str, charge: str, attempt: str, total: int | None) -> bool:
+    """Insert the only unfinished refund. Return False if there is one, or if nothing is missing of the total."""
+    payment = Payment.objects.filter(order=orders.lock(order), status="paid", charge=charge).exclude(charge="").first()
+    if payment is None or payment.refunds.filter(status="refunding").exists():
+        return False
+    total = payment.amount if total is None else total
+    if not payment.refunded < total <= payment.amount:
+        return False
+    payment.refunds.create(attempt=attempt, amount=total - payment.refunded)
+    return True
+
+
+@transaction.atomic
+def book(order: UUID | str, attempt: str) -> None:
+    """Mark the refund as made, unless that is done."""
+    locked = orders.lock(order)
+    refund = OrderRefund.objects.filter(payment__order=locked, attempt=attempt).first()
+    if refund is None or refund.status == "failed":
+        logger.error("%s was changed during its refund %s, which has succeeded.", locked, attempt)
+    if refund is not None and refund.status != "refunded":
+        refund.status = "refunded"
+        refund.save()
+        orders.post_to_ledger(locked, -refund.amount)
+
+
+@transaction.atomic
+def fail(order: UUID | str, attempt: str) -> None:
+    """End a refund that can no longer succeed, and tell a person, who may have left the page long ago."""
+    locked = orders.lock(order)
+    if OrderRefund.objects.filter(payment__order=locked, attempt=attempt, status="refunding").update(status="failed"):
+        logger.error("The refund %s of %s has failed. The customer has not got the money.", attempt, locked)
