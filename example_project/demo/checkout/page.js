@@ -49,7 +49,7 @@ async function send(trouble = "nothing") {
   const response = await fetch(`${order.isProtected ? "api" : "unprotected"}/orders/${order.id}/pay/`, {
     method: "POST",
     headers: { ...authHeaders(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
-    body: JSON.stringify({ card: "good" }),
+    body: JSON.stringify({ card: "good", amount: PRICE }),
     keepalive: true, // The request arrives even if the page is left.
   }).catch(() => null);
   order.said = attempt.said = describe(response);
