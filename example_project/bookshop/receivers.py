@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-# What the guide shows begins here.
 from djstripe.event_handlers import djstripe_receiver
 from djstripe.models import Event
 
@@ -17,13 +16,5 @@ from .events import handle_event
 @djstripe_receiver("checkout.session.async_payment_failed")
 @djstripe_receiver("checkout.session.expired")
 @djstripe_receiver("invoice.paid")
-@djstripe_receiver("payment_intent.amount_capturable_updated")
-@djstripe_receiver("payment_intent.canceled")
-@djstripe_receiver("payment_intent.payment_failed")
-@djstripe_receiver("payment_intent.processing")
-@djstripe_receiver("payment_intent.succeeded")
 def receive_event(event: Event, **kwargs: Any) -> None:
     handle_event(event.stripe_data)  # the whole event, of which event.data is only a part
-
-
-# And here it ends.

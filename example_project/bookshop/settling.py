@@ -6,36 +6,43 @@ import logging
 from datetime import timedelta
 from typing import Any
 
+import stripe
 from django.utils import timezone
 
-from . import orders
 from .account import STRIPE
-from .events import list_lines
-from .models import Order
+from .events import read_order_id, record_invoice, record_session
+from .models import Payment
 
 logger = logging.getLogger(__name__)
 
 
-def settle_order(order: Order, *, may_cancel: bool) -> None:
+def settle_order(order: str, *, may_cancel: bool) -> None:
     """Record how the order's attempt stands. With may_cancel, first end an attempt that waits for the customer."""
-    if order.status != "paying":
+    payment = Payment.objects.filter(order=order, status="paying").first()
+    if payment is None or payment.session is None:  # Without a session, its operation is still unfinished.
         return
-    if order.session:
-        sessions = STRIPE.client.v1.checkout.sessions
-        session = sessions.retrieve(order.session).to_dict()
-        if may_cancel and session["status"] == "open":
-            session = sessions.expire(order.session).to_dict()
-        orders.record_session(session, has_failed=settle_debit(session))
-    elif order.intent:
-        intents = STRIPE.client.v1.payment_intents
-        intent = intents.retrieve(order.intent).to_dict()
-        if may_cancel and intent["status"] in ("requires_action", "requires_capture"):
-            intent = intents.cancel(order.intent).to_dict()
-        orders.record_intent(intent)
+    sessions = STRIPE.client.v1.checkout.sessions
+    session = sessions.retrieve(payment.session).to_dict()
+    if may_cancel and session["status"] == "open":
+        # If the customer pays just now, Stripe refuses, and the next call records the payment.
+        session = sessions.expire(payment.session).to_dict()
+    record_session(session, has_failed=settle_debit(session))
+
+
+def expire_left_session(order: str) -> None:
+    """End an attempt that waits for the customer, so that no tab can pay it beside another attempt or cart."""
+    try:
+        settle_order(order, may_cancel=True)
+    except stripe.StripeError:
+        logger.exception("Order %s keeps its attempt, which may still succeed.", order)
 
 
 def settle_debit(session: dict[str, Any]) -> bool:
-    """Return True if the session's debit has failed. Cancel the subscription that such a session has begun."""
+    """Return True if the session's debit has failed. Cancel the subscription that such a session has begun.
+
+    A session stays complete and unpaid after a failed debit, so only its intent or its first invoice can tell. Stripe
+    leaves the subscription active, and the customer's next attempt would begin a second one.
+    """
     if session["status"] != "complete" or session["payment_status"] != "unpaid":
         return False
     api = STRIPE.client.v1
@@ -50,24 +57,26 @@ def settle_debit(session: dict[str, Any]) -> bool:
 
 
 def settle_payments() -> None:
+    """Run it hourly, and no more often: Stripe limits reads, and each run makes two for every pending debit."""
     now = timezone.now()
-    for order in Order.objects.filter(status="paying"):
+    for payment in Payment.objects.filter(status="paying"):
         try:
-            settle_order(order, may_cancel=now - order.begun_at > timedelta(hours=1))
+            settle_order(payment.order_id, may_cancel=now - payment.begun_at > timedelta(hours=1))
         except Exception:  # One order must not keep the others open.
-            logger.exception("The payment of order %s could not be settled.", order.pk)
+            logger.exception("The payment of order %s could not be settled.", payment.order_id)
 
-    for order in Order.objects.filter(status="paying"):
-        # A debit can take 14 business days. Without a session or an intent, Stripe cannot be asked at all.
-        limit = timedelta(days=21) if order.session or order.intent else timedelta(days=1)
-        if now - order.begun_at > limit:
-            logger.error("Order %s has been paying since %s. Look its payment up at Stripe.", order.pk, order.begun_at)
+    for payment in Payment.objects.filter(status="paying"):
+        # A debit can take 14 business days. Without a session, Stripe cannot be asked at all.
+        limit = timedelta(days=21) if payment.session else timedelta(days=1)
+        if now - payment.begun_at > limit:
+            logger.error("Order %s has been paying since %s. Look it up at Stripe.", payment.order_id, payment.begun_at)
 
 
 def record_paid_invoices() -> None:
+    """Make up for lost events. If customers may pay an invoice later than after 35 days, raise that number."""
     since = timezone.now() - timedelta(days=35)
     found = STRIPE.client.v1.invoices.list({"status": "paid", "created": {"gte": int(since.timestamp())}, "limit": 100})
     for each in found.auto_paging_iter():
         invoice = each.to_dict()
-        if orders.read_order_id(invoice):
-            orders.record_invoice(invoice, list_lines(invoice))
+        if read_order_id(invoice):
+            record_invoice(invoice)

@@ -20,16 +20,27 @@ from django_idempotency.signatures import StripeSignature
 from django_idempotency.webhooks import webhook_policy
 
 from . import orders
-from .checkout import expire_left_session, pay_order, start_checkout
+from .checkout import pay_order, start_checkout
 from .events import handle_event
-from .models import Order, Product
-from .settling import settle_order
+from .models import Order, Payment, Product
+from .settling import expire_left_session, settle_order
 
 logger = logging.getLogger(__name__)
 
 
 class OrderForm(forms.Form):
-    product = forms.ChoiceField(choices=[(each.value, each.label) for each in (Product.BOOK, Product.CLUB)])
+    product = forms.ChoiceField(choices=Product.choices)
+
+
+def render_order(
+    request: HttpRequest, pk: str, *, status: int = 200, problem: str = "", form: OrderForm | None = None
+) -> HttpResponse:
+    order = Order.objects.get(pk=pk)
+    payment = Payment.objects.filter(order=order).first()
+    cart = payment if payment and payment.status == "paid" else order
+    form = form or OrderForm(initial={"product": cart.product})
+    context = {"order": order, "payment": payment, "cart": cart, "euros": cart.amount / 100, "form": form}
+    return TemplateResponse(request, "bookshop/order.html", {**context, "problem": problem}, status=status)
 
 
 @never_cache
@@ -50,8 +61,10 @@ def buy(request: HttpRequest) -> HttpResponse:
 @idempotent_view(key=from_form, mode=IdempotencyMode.PHASED)
 def pay(request: HttpRequest, pk: str) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
-    expire_left_session(order)
-    pay_order(order=order.pk, site=request.build_absolute_uri("/"))
+    if request.POST.get("amount") != str(order.amount):
+        return render_order(request, pk, status=409, problem="Your order has changed. Please check it before you pay.")
+    expire_left_session(order.pk)
+    pay_order(order=order.pk, shown=order.amount, site=request.build_absolute_uri("/"))
     return HttpResponse()  # The response gets the status and the Location of the operation.
 
 
@@ -60,12 +73,10 @@ def pay(request: HttpRequest, pk: str) -> HttpResponse:
 def show_order(request: HttpRequest, pk: str) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
     try:
-        settle_order(order, may_cancel=False)
+        settle_order(order.pk, may_cancel=False)  # The customer can be back before the webhook.
     except stripe.StripeError:
         logger.exception("Order %s has to wait for its webhook.", order.pk)
-    order.refresh_from_db()
-    form = OrderForm(initial={"product": order.product})
-    return TemplateResponse(request, "bookshop/order.html", {"order": order, "form": form})
+    return render_order(request, pk, problem="The payment has failed." if "failed" in request.GET else "")
 
 
 @require_POST
@@ -74,13 +85,11 @@ def change_order(request: HttpRequest, pk: str) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
     form = OrderForm(request.POST)
     if not form.is_valid():
-        return TemplateResponse(request, "bookshop/order.html", {"order": order, "form": form}, status=400)
-    expire_left_session(order)
+        return render_order(request, pk, status=400, form=form)
+    expire_left_session(order.pk)
     if orders.change_product(order.pk, form.cleaned_data["product"]):
         return redirect("bookshop:order", order.pk)
-    order.refresh_from_db()
-    context = {"order": order, "form": form, "is_change_refused": True}
-    return TemplateResponse(request, "bookshop/order.html", context, status=409)
+    return render_order(request, pk, status=409, problem="This order cannot be changed at present.")
 
 
 @idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))

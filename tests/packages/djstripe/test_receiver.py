@@ -8,9 +8,7 @@ import pytest
 from django.urls import include, path
 from djstripe.models import Event, Session, WebhookEndpoint
 
-from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.testing.operations import recover_operations
-from example_project.bookshop.models import Credit, Order, Shipment
+from example_project.bookshop.models import Order, Payment, Shipment
 from tests.packages.extras.bookshop_helpers import SECRET
 
 
@@ -30,7 +28,7 @@ def test_djstripe_fulfils_a_delayed_payment_once(shop):
     for _ in range(2):
         shop.stripe.change(session, "async_payment_succeeded", payment_status="paid")
     shop.deliver()
-    assert Shipment.objects.get().order.session == Session.objects.get().id
+    assert Shipment.objects.get().order.payment.session == Session.objects.get().id
 
 
 def test_djstripe_fulfils_on_redelivery_after_the_receiver_has_failed(shop):
@@ -47,29 +45,15 @@ def test_djstripe_extends_a_subscription_by_an_invoice_with_two_event_ids(shop):
     shop.stripe.change(shop.stripe.pay_invoice("subscription_cycle", (2000, end)), "paid")
     shop.deliver()
     assert Event.objects.filter(type="invoice.paid").count() == 2
-    assert Order.objects.get().paid_until == end
+    assert Payment.objects.get().paid_until == end
 
 
-def test_an_event_from_djstripe_answers_an_open_call(shop):
-    order = Order.objects.create(owner=shop.user, product="club")
-    shop.stripe.faults["payment_intent"] = ["saved 500"]
-    with pytest.raises(OutcomeUnknown):
-        shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="card")
-    shop.deliver(shop.stripe.events[-1:])
-    shop.stripe.objects.clear()  # A look-up must not be what finds the answer.
-    recover_operations()
-    shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="card")
-    assert shop.stripe.posts == ["payment_intent"]
-    assert Credit.objects.count() == 1
-
-
-def test_djstripe_reopens_a_month_whose_saved_debit_has_failed(shop):
-    order = Order.objects.create(owner=shop.user, product="club")
-    shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="sepa")
-    (debit,) = shop.stripe.all("payment_intent")
-    shop.stripe.advance(debit, "payment_failed")
+def test_djstripe_reopens_an_order_whose_debit_has_failed(shop):
+    session = shop.start()
+    shop.stripe.complete(session, "unpaid")
+    shop.stripe.end_debit(session, succeeds=False)
     shop.deliver()
-    assert Order.objects.get(product="month").status == "failed"
+    assert Order.objects.get().status == "open"
 
 
 def test_djstripe_reports_a_dispute(shop, caplog):

@@ -8,19 +8,13 @@ from threading import Barrier, Event, get_ident
 from unittest.mock import Mock
 
 import pytest
-from celery.exceptions import Retry
 from django.contrib.auth.models import User
 from django.db import connection, connections
-from django.db.models import F
-from stripe import StripeError
 
 from django_idempotency.claims import claiming
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.operations import Declined, NotExecuted
-from django_idempotency.recovery.sweeping import sweep
-from django_idempotency.storage.ages import claims_in_flight
-from django_idempotency.testing.operations import let_time_pass, recover_operations, run_operation
-from example_project.bookshop.models import Credit, Order, Shipment
+from django_idempotency.testing.operations import recover_operations
+from example_project.bookshop.models import PRICES, Order, Payment, Shipment
 
 from . import stripe_export
 from .stripe_stand_in import error
@@ -29,7 +23,7 @@ pytestmark = pytest.mark.full
 
 BUSY = error(429, "rate_limit")
 JANUARY, FEBRUARY, MARCH = (datetime(2027, month, 15, tzinfo=timezone.utc) for month in (1, 2, 3))
-BY_SESSION = ("--column=Checkout Session ID", "--field=bookshop.Order.paid_by")
+BY_SESSION = ("--column=Checkout Session ID", "--field=bookshop.Payment.paid_by")
 
 
 def reconcile(stand_in, *arguments):
@@ -83,23 +77,24 @@ def test_a_lost_answer_is_recovered_although_the_clock_and_the_price_have_change
     shop.stripe.faults["session"] = ["lost answer"]
     assert shop.submit().status_code == 503
     monkeypatch.setattr(shop.checkout, "time", Mock(time=lambda: time.time() + 600))
-    monkeypatch.setattr(shop.checkout, "PRICE", 2500)
+    monkeypatch.setitem(PRICES, "book", 2500)
     recover_operations(after=timedelta(minutes=10))
-    assert shop.start()["id"] == Order.objects.get().session
+    assert shop.start()["id"] == Payment.objects.get().session
 
 
-def test_a_session_that_stays_unanswered_until_it_expires_fails_its_order(shop):
+def test_a_session_that_stays_unanswered_until_it_expires_reopens_its_order(shop):
     shop.stripe.faults["session"] = ["lost request"]
     shop.submit()
     shop.stripe.clock_offset = 7 * 3600
     recover_operations(after=timedelta(hours=7))
-    assert_order("failed", shipments=0)
+    assert_order("open", shipments=0)
 
 
 @pytest.mark.parametrize("fault", [error(400, "resource_missing"), "saved 500", "saved 500 without effect"], ids=str)
 def test_a_refused_session_is_logged_and_leads_to_the_page_of_the_failed_order(shop, caplog, fault):
     shop.stripe.faults["session"] = [fault]
     assert b"has failed" in shop.browser.get(shop.submit()["Location"]).content
+    assert_order("open", shipments=0)
     assert "Stripe has refused a request" in caplog.text
 
 
@@ -108,7 +103,8 @@ def press_pay(shop):
     page = shop.browser.get(f"/bookshop/orders/{Order.objects.get().pk}/").content.decode()
     action = re.search(r'action="(.+?)"', page)[1]
     key = re.search(r'name="_idempotency_key" value="(.+?)"', page)[1]
-    return shop.browser.post(action, {"_idempotency_key": key})["Location"]
+    amount = re.search(r'name="amount" value="(.+?)"', page)[1]
+    return shop.browser.post(action, {"_idempotency_key": key, "amount": amount})["Location"]
 
 
 @pytest.mark.parametrize("in_order", [list, reversed])
@@ -144,12 +140,6 @@ def test_no_session_begins_unless_stripe_has_expired_the_one_before(shop, fault)
     assert shop.stripe.all("checkout.session") == [session]
 
 
-def test_a_saved_card_is_not_charged_while_a_session_can_be_paid(shop):
-    shop.start()
-    answer = run_operation(shop.checkout.charge_promptly, order=Order.objects.get().pk, customer="cus_1", card="card")
-    assert (answer.status, shop.stripe.posts) == (409, ["session"])
-
-
 def test_a_session_that_only_saves_a_card_pays_for_nothing(shop):
     shop.stripe.complete(shop.start() | {"mode": "setup"}, "no_payment_required")
     shop.deliver()
@@ -158,7 +148,7 @@ def test_a_session_that_only_saves_a_card_pays_for_nothing(shop):
 
 def test_a_second_payment_for_an_order_is_reported(shop, caplog):
     session = shop.start()
-    from_elsewhere = shop.stripe.add("checkout.session", session)
+    from_elsewhere = shop.stripe.add("checkout.session", session, amount_total=2000)
     shop.stripe.complete(session)
     shop.stripe.complete(from_elsewhere)
     shop.deliver()
@@ -180,7 +170,7 @@ def test_a_delayed_payment_is_fulfilled_once_when_it_succeeds(shop):
 
 @pytest.mark.parametrize(
     ("event", "payment_status", "status", "shipments"),
-    [("async_payment_succeeded", "paid", "paid", 1), ("async_payment_failed", "unpaid", "failed", 0)],
+    [("async_payment_succeeded", "paid", "paid", 1), ("async_payment_failed", "unpaid", "open", 0)],
 )
 def test_a_late_event_does_not_move_an_order_back(shop, event, payment_status, status, shipments):
     session = shop.start()
@@ -190,10 +180,10 @@ def test_a_late_event_does_not_move_an_order_back(shop, event, payment_status, s
     assert_order(status, shipments=shipments)
 
 
-def test_an_expired_session_fails_its_order(shop):
+def test_an_expired_session_reopens_its_order(shop):
     shop.stripe.change(shop.start(), "expired", status="expired")
     shop.deliver()
-    assert_order("failed", shipments=0)
+    assert_order("open", shipments=0)
 
 
 @pytest.mark.parametrize("payment_status", ["paid", "no_payment_required"])
@@ -266,94 +256,16 @@ def test_a_subscription_lasts_as_long_as_it_is_paid_although_events_repeat(shop,
     for reason, lines in invoices.items():
         shop.stripe.change(shop.stripe.pay_invoice(f"subscription_{reason}", *lines), "paid")
     shop.deliver()
-    assert Order.objects.get().paid_until == paid_until
+    assert Payment.objects.get().paid_until == paid_until
     assert_order("paid", shipments=0)
     assert reconcile(shop.stripe, *BY_SESSION) == reconcile(shop.stripe, "--step=charge") == 0
 
 
 def test_other_sales_are_logged_and_like_thin_events_change_nothing(shop, caplog):
     shop.start()
-    shop.stripe.complete(shop.stripe.add("checkout.session", {}))
+    shop.stripe.complete(shop.stripe.add("checkout.session", {}, amount_total=500))
     shop.stripe.pay_invoice("subscription_cycle", (2000, JANUARY))
-    for name in ("pays", "renews", "of a session"):
-        shop.stripe.advance(shop.stripe.add("payment_intent", {"metadata": {name: "unknown"}}), "succeeded")
     shop.deliver()
-    assert caplog.text.count("belongs to no order") == 4
+    assert caplog.text.count("belongs to no order") == 2
     shop.deliver([{"id": "evt_thin", "object": "v2.core.event", "type": "v1.invoice.paid", "livemode": False}])
-    assert not Credit.objects.exists()
     assert_order("paying", shipments=0)
-
-
-@pytest.fixture
-def queue_renewal(shop, worker):
-    order = Order.objects.create(owner=shop.user, product="club")
-    task = worker.app.tasks["example_project.bookshop.checkout.renew"]
-    return lambda card="card": task.delay(order=order.pk, month="2027-01", customer="cus_1", card=card)
-
-
-@pytest.mark.parametrize("delay", [timedelta(minutes=6), timedelta(hours=11)], ids=str)
-def test_a_renewal_is_due_a_second_after_a_429_and_survives_a_slow_queue(shop, worker, queue_renewal, delay):
-    shop.stripe.faults["payment_intent"] = [BUSY]
-    queue_renewal()
-    with pytest.raises(Retry) as retry:
-        worker.work()
-    assert retry.value.when == 1
-    let_time_pass("default", delay)
-    worker.work()
-    shop.deliver()
-    assert [each["id"] for each in shop.stripe.all("payment_intent")] == [Credit.objects.get().paid_by]
-
-
-def test_a_month_is_not_charged_again_after_its_key_is_gone(shop, worker, queue_renewal):
-    for _ in range(2):
-        queue_renewal()
-        worker.work()
-        with connection.cursor() as cursor:
-            cursor.execute(f"DELETE FROM {IdempotencyKey._meta.db_table}")
-    assert shop.stripe.posts == ["payment_intent"]
-
-
-def test_a_declined_renewal_fails_its_task_and_credits_nothing(shop, worker, queue_renewal):
-    queue_renewal("declined")
-    with pytest.raises(Declined):
-        worker.work()
-    assert not Credit.objects.exists()
-    assert reconcile(shop.stripe, "--step=charge") == 0
-
-
-@pytest.mark.parametrize(
-    ("fault", "minutes", "intents", "status"),
-    [
-        (BUSY, 2, ["succeeded"], "paid"),
-        (BUSY, 6, [], "failed"),
-        ("lost answer", 6, ["succeeded"], "paid"),
-        ("lost answer", 7 * 60, ["canceled"], "failed"),
-        ("lost request", 7 * 60, ["canceled"], "failed"),
-    ],
-)
-def test_a_purchase_is_charged_promptly_or_not_at_all(shop, fault, minutes, intents, status):
-    order = Order.objects.create(owner=shop.user, product="book")
-    shop.stripe.faults["payment_intent"] = [fault]
-    with pytest.raises((StripeError, NotExecuted)):
-        run_operation(shop.checkout.charge_promptly, order=order.pk, customer="cus_1", card="card")
-    Order.objects.update(created_at=F("created_at") - timedelta(minutes=minutes))
-    recover_operations(after=timedelta(minutes=minutes))
-    assert [each["status"] for each in shop.stripe.all("payment_intent")] == intents
-    assert_order(status, shipments=intents.count("succeeded"))
-    if intents:
-        assert reconcile(shop.stripe, "--step=authorize") == 0
-
-
-@pytest.mark.parametrize("faults", [[], [BUSY, BUSY], ["saved 500"]], ids=["at once", "in an outage", "by its event"])
-def test_a_capture_that_is_given_up_releases_the_hold_on_the_card(shop, faults):
-    order = Order.objects.create(owner=shop.user, product="book")
-    shop.stripe.faults = {"capture": [BUSY], "cancel": [*faults]}
-    with pytest.raises(NotExecuted):
-        run_operation(shop.checkout.charge_promptly, order=order.pk, customer="cus_1", card="card")
-    for _ in range(3):
-        let_time_pass("default", timedelta(hours=2))
-        list(sweep("default", limit=1))
-        shop.deliver()
-    assert [each["status"] for each in shop.stripe.all("payment_intent")] == ["canceled"]
-    assert_order("failed", shipments=0)
-    assert not claims_in_flight("default").exists()

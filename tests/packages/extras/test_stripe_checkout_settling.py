@@ -7,8 +7,7 @@ from django.contrib.auth.models import User
 from django.core.management import call_command
 from django.db.models import F
 
-from django_idempotency.testing.operations import run_operation
-from example_project.bookshop.models import Order, Shipment
+from example_project.bookshop.models import Order, Payment, Shipment
 
 from .stripe_stand_in import error
 
@@ -16,7 +15,7 @@ pytestmark = pytest.mark.full
 
 
 def run_job(**age):
-    Order.objects.update(begun_at=F("begun_at") - timedelta(**age))
+    Payment.objects.update(begun_at=F("begun_at") - timedelta(**age))
     call_command("settle_bookshop")
 
 
@@ -33,7 +32,7 @@ def test_the_job_expires_a_left_session_only_after_an_hour(shop):
     run_job(minutes=59)
     assert (session["status"], read_status()) == ("open", "paying")
     run_job(minutes=2)
-    assert (session["status"], read_status()) == ("expired", "failed")
+    assert (session["status"], read_status()) == ("expired", "open")
 
 
 def test_the_job_ships_an_order_whose_events_never_come(shop):
@@ -43,7 +42,7 @@ def test_the_job_ships_an_order_whose_events_never_come(shop):
 
 
 @pytest.mark.parametrize("product", ["book", "club"])
-@pytest.mark.parametrize(("succeeds", "status"), [(True, "paid"), (False, "failed")])
+@pytest.mark.parametrize(("succeeds", "status"), [(True, "paid"), (False, "open")])
 def test_the_job_waits_for_a_debit_and_then_records_its_end(shop, caplog, product, succeeds, status):
     session = shop.start(product)
     shop.stripe.complete(session, "unpaid")
@@ -68,24 +67,11 @@ def test_a_failed_debit_is_reported_once_although_its_events_repeat(shop, caplog
     assert caplog.text.count(f"The debit of order {Order.objects.get().pk} has failed") == 1
 
 
-def test_a_payment_for_an_order_that_staff_have_marked_as_paid_is_reported_and_ships_nothing(shop, caplog):
-    session = shop.start()
-    Order.objects.update(status="paid")
-    shop.stripe.complete(session)
-    shop.deliver()
-    assert f"was set to paid by hand, but has got the payment {session['id']}" in caplog.text
-    assert not Shipment.objects.exists()
-
-    Order.objects.update(status="paying")
-    run_job()
-    assert (read_status(), Shipment.objects.count()) == ("paid", 1)
-
-
 def test_the_pay_button_of_an_old_tab_leads_to_the_page_of_the_paid_order(shop):
     session = shop.start()
     shop.stripe.complete(session)
     url = f"/bookshop/orders/{Order.objects.get().pk}/pay/"
-    response = shop.browser.post(url, {"_idempotency_key": "the-key-of-the-old-tab"})
+    response = shop.browser.post(url, {"_idempotency_key": "the-key-of-the-old-tab", "amount": 2000})
     assert (response["Location"], read_status(), shop.stripe.posts) == (session["success_url"], "paid", ["session"])
 
 
@@ -101,11 +87,12 @@ def test_an_order_whose_debit_has_failed_reopens_only_when_its_subscription_is_c
     assert read_status() == "paying"
     for _ in range(4):
         run_job()
-    assert (read_status(), shop.stripe.all("subscription", status="active")) == ("failed", [])
+    assert (read_status(), shop.stripe.all("subscription", status="active")) == ("open", [])
 
 
 def test_an_order_that_stripe_does_not_know_is_logged_and_keeps_no_other_open(shop, caplog):
-    Order.objects.create(pk="0", owner=shop.user, product="book", status="paying", session="cs_unknown")
+    order = Order.objects.create(pk="0", owner=shop.user, product="book", amount=2000)
+    Payment.objects.create(order=order, product="book", amount=2000, session="cs_unknown")
     shop.stripe.complete(shop.start())
     run_job()
     assert Shipment.objects.count() == 1
@@ -137,7 +124,7 @@ def test_the_job_records_a_paid_invoice_whose_event_is_lost_and_skips_those_of_o
     shop.stripe.pay_invoice("subscription_cycle", (2000, end + timedelta(days=28)))["status"] = "open"
     shop.stripe.pay_invoice("manual", (2000, end))["parent"] = None
     call_command("settle_bookshop", "--invoices")
-    assert Order.objects.get().paid_until == end
+    assert Payment.objects.get().paid_until == end
     assert "ERROR" not in caplog.text
 
 
@@ -176,33 +163,3 @@ def test_a_debit_that_comes_back_is_reported_and_its_order_stays_paid(shop, capl
     shop.deliver()
     assert f"The payment {session['payment_intent']} is disputed" in caplog.text
     assert read_status() == "paid"
-
-
-def charge_promptly(shop, card):
-    order = Order.objects.create(owner=shop.user, product="book")
-    return run_operation(shop.checkout.charge_promptly, order=order.pk, customer="cus_1", card=card).status
-
-
-@pytest.mark.parametrize(
-    ("card", "answer", "intent", "status"),
-    [
-        ("card", 201, "succeeded", "paid"),
-        ("declined", 402, "requires_payment_method", "failed"),
-        ("3ds", 402, "requires_payment_method", "failed"),
-        ("app", 402, "canceled", "failed"),
-        ("sepa", 202, "processing", "paying"),
-    ],
-)
-def test_a_prompt_charge_reopens_its_order_only_if_the_intent_cannot_succeed(shop, card, answer, intent, status):
-    assert charge_promptly(shop, card) == answer
-    assert ([each["status"] for each in shop.stripe.all("payment_intent")], read_status()) == ([intent], status)
-
-
-def test_a_prompt_charge_that_staff_have_captured_meanwhile_pays_its_order(shop):
-    def capture_in_the_dashboard():
-        for intent in shop.stripe.all("payment_intent", status="requires_capture"):
-            shop.stripe.advance(intent, "succeeded")
-
-    shop.stripe.before_answer = capture_in_the_dashboard
-    assert charge_promptly(shop, "card") == 201
-    assert (read_status(), Shipment.objects.count()) == ("paid", 1)

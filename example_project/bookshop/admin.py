@@ -1,0 +1,46 @@
+"""Staff book a bank transfer by adding the order's payment. They can neither change nor delete a payment."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django import forms
+from django.contrib import admin
+from django.http import HttpRequest
+
+from . import orders
+from .models import Payment
+
+
+class TransferForm(forms.ModelForm):  # type: ignore[type-arg]
+    def clean(self) -> None:
+        order, amount = self.cleaned_data.get("order"), self.cleaned_data.get("amount")
+        if order is None or amount is None:
+            return
+        locked = orders.lock_if_open(order.pk)  # The admin's transaction holds this lock until the payment is saved.
+        if locked is None:
+            raise forms.ValidationError(
+                "This order is paid or being paid. Book the transfer if that payment fails, and otherwise return it."
+            )
+        if amount != locked.amount:
+            raise forms.ValidationError(f"This order costs {locked.amount} cents. Ask the customer what was meant.")
+        self.instance.product = locked.product
+
+
+@admin.register(Payment)
+class PaymentAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
+    form = TransferForm
+    fields = ("order", "amount", "paid_by", "paid_until")
+    raw_id_fields = ("order",)
+    list_display = ("order", "product", "amount", "status", "begun_at", "session")
+    list_filter = ("status",)
+    search_fields = ("order__id", "session", "paid_by")
+
+    def save_model(self, request: HttpRequest, obj: Payment, form: Any, change: bool) -> None:
+        orders.fulfil(obj)
+
+    def has_change_permission(self, request: HttpRequest, obj: Payment | None = None) -> bool:
+        return False
+
+    def has_delete_permission(self, request: HttpRequest, obj: Payment | None = None) -> bool:
+        return False
