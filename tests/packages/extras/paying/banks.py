@@ -47,10 +47,10 @@ class Processor:
         return []
 
     def look_up(self, key):
-        """Return what a person finds in the bank's dashboard."""
-        for payment in self.server.list_charges():
-            if payment["key"] == key:
-                return Happened(payment)
+        """Return what a person finds in the bank's dashboard, which may be a pending payment."""
+        for found in self.server.payments + self.server.refunds:
+            if found["key"] == key:
+                return Happened(found, declined=found["status"] == self.server.failed)
         return Happened({}, declined=True)
 
 

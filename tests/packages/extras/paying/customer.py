@@ -100,6 +100,11 @@ class Customer(Visit):
         self.sent.append((self.open_a_tab(), self.bank.make_token("good")))
         self.bank.confirm(self.press(*self.sent[-1]), "good")
 
+    def begin_a_debit(self):
+        if "slow" in self.shop.cards:
+            self.sent.append((self.open_a_tab(), self.bank.make_token("slow")))
+            self.bank.confirm(self.press(*self.sent[-1]), "slow")
+
     def fill_in_form(self):
         self.sent.append((self.open_a_tab(), self.choose_token()))
         return self.sent[-1]

@@ -104,6 +104,9 @@ class Visit:
             action()
             self.check_ledger()
 
+    def begin_a_debit(self):
+        """Begin a payment that stays pending, if the visitor can choose one."""
+
     def book_transfer(self):
         """Money has come another way, and staff try to book it, whatever else is going on."""
         if self.shop.book_transfer(self.order):
@@ -155,8 +158,8 @@ class Visit:
         self.bank.plan([self.random.choice(self.bank.faults)] * self.random.choice([0, 0, 1, 1, 4]))
 
     def settle(self):
-        """End each debit and each refund that is pending."""
-        self.bank.settle(succeeds=self.random.random() < 0.5)
+        """End each debit and each refund that is pending. After a booked transfer, success is the worse end."""
+        self.bank.settle(succeeds=self.random.random() < 0.5 or bool(self.transfers))
 
     def collect_events(self):
         events = self.bank.take_events()
