@@ -17,6 +17,9 @@ __all__ = ["send_request"]
 
 _NO_RESPONSE = {"status_code": None, "body": None}
 
+_NEVER_DECLINED = (401, 429)
+"""These come before the system looks at the request's key, so an earlier attempt may have succeeded."""
+
 
 class UnclearResponse(LoggableError, RuntimeError):
     """The response does not show whether the request has had its effect."""
@@ -43,6 +46,7 @@ def send_request(
     :param client: an ``httpx.Client`` or a ``requests.Session``.
     :param timeout: pass ``op.call_timeout``.
     :param declined: the statuses by which the system refuses for good, or a function that tells from the response.
+        401 and 429 never count, because they say nothing about earlier attempts.
     :param not_executed: the statuses by which the system turns a request away before it acts.
     :param options: for ``client.request()``, such as ``json`` and ``headers``.
     :raises Declined: the response is one that ``declined`` names.
@@ -50,7 +54,8 @@ def send_request(
     """
     response, was_repeated = _choose_sender(client)(client, method, url, {**options, "timeout": timeout})
     status = response.status_code
-    is_declined = declined(response) if callable(declined) else status in declined
+    is_named = declined(response) if callable(declined) else status in declined
+    is_declined = is_named and status not in _NEVER_DECLINED
     if 200 <= status < 300 and not is_declined:
         return response
     if was_repeated:

@@ -118,6 +118,16 @@ def test_a_rate_limit_is_not_executed_and_passes_on_its_pause(client, bank):
     assert (raised.value.result, raised.value.retry_after) == ({"status_code": 429, "body": "Slow down"}, 7)
 
 
+@pytest.mark.parametrize("status", [401, 429])
+@pytest.mark.parametrize(
+    "declined", [range(400, 500), lambda response: response.status_code >= 400], ids=["list", "test"]
+)
+def test_a_status_that_says_nothing_of_earlier_attempts_is_never_declined(client, bank, status, declined):
+    bank.plan(status)
+    with pytest.raises(NotExecuted):
+        pay(client, bank, declined=declined)
+
+
 def test_a_status_can_be_named_as_not_executed(client, bank):
     bank.plan(503)
     with pytest.raises(NotExecuted):
