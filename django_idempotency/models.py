@@ -175,7 +175,7 @@ class Deadline(models.Model):
 class StagedTask(models.Model):
     """A task whose effect is committed, and which its queue has not confirmed yet.
 
-    With ``resend_after``, it stays until it has succeeded. Once it is sent, its ``due_at`` is far in the future.
+    An ``IdempotentTask`` stays until it has succeeded. Once it is sent, its ``due_at`` is far in the future.
     """
 
     id = models.UUIDField(primary_key=True, editable=False)

@@ -28,8 +28,8 @@ from ..core.wording import spell_duration
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, note_start, read_eta, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
-from ..outbox.celery_messages import COPY_HEADER
-from .reports import ANSWERED, SENT, ignore_needless_message
+from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER
+from .reports import ANSWERED, OTHER_CALL, SENT, ignore_needless_message
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
@@ -37,6 +37,11 @@ if TYPE_CHECKING:
 
 
 _Result = TypeVar("_Result")
+
+_RESEND_AFTER = timedelta(minutes=5)
+
+_LIST_AFTER = timedelta(hours=1)
+"""When a task that gets no copy is listed. It is later than a copy, because a person may send it again by hand."""
 
 
 class IdempotentTask(HookedTask):
@@ -56,9 +61,10 @@ class IdempotentTask(HookedTask):
     one lease. If ``max_retries`` is not set, retries for other errors also stop once their delays add up to this
     time."""
 
-    resend_after: timedelta | None = None
-    """If it is set, a staged task keeps its row until it has succeeded. The sweeper sends it again if no worker has
-    reported on it for so long, and then less and less often."""
+    resend_after: timedelta | None = _RESEND_AFTER
+    """A staged task keeps its row until it has succeeded. The sweeper sends it again if no worker has reported on it
+    for so long, and then less and less often. If its key is a callable, it gets copies only if you set this yourself.
+    With None, the row is deleted once the broker has the message."""
 
     _tracks_started = False
     """Whether the task stores the state STARTED, instead of Celery."""
@@ -210,6 +216,9 @@ class IdempotentTask(HookedTask):
             longest_pause=self._find_longest_pause(),
             has_max_retries=options.get("max_retries", self.max_retries) is not None,
         )
+        new_arguments = (*args[:2], options.get("args"), options.get("kwargs"))
+        if any(each is not None for each in new_arguments):
+            setattr(self.request, OTHER_CALL, True)
         headers = self._collect_headers(options.pop("headers", None) or {})
         if type(exc) is not InProgress:  # A copy that has had its turn goes on as the task itself.
             headers.pop(COPY_HEADER, None)
@@ -250,6 +259,9 @@ class IdempotentTask(HookedTask):
 
     def find_resend_limits(self) -> tuple[float, float]:
         """Return the seconds until the first copy of a message, and those after which no copy is safe any more."""
+        has_steady_key = getattr(type(self).run, "once_has_template", False)
+        if self.resend_after is _RESEND_AFTER and not has_steady_key:
+            return _LIST_AFTER.total_seconds(), 0.0  # A callable may make another key in each run.
         longest_wait = self._find_policy().longest_pause
         wanted = self.resend_after or timedelta.max
         return min(wanted.total_seconds(), longest_wait / 2), longest_wait
@@ -260,8 +272,8 @@ class IdempotentTask(HookedTask):
 
     def _collect_headers(self, given: dict[str, Any]) -> dict[str, Any]:
         # Datadog and Sentry replace request.headers by their own, but a worker also makes each header an attribute.
-        counters = {name: value for name, value in vars(self.request).items() if name in COUNTERS}
-        headers = {**(self.request.headers or {}), **counters, **given}
+        ours = {name: value for name, value in vars(self.request).items() if name in _PASSED_ON}
+        headers = {**(self.request.headers or {}), **ours, **given}
         return {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
 
     def _find_longest_pause(self) -> float:
@@ -296,6 +308,9 @@ def _reject(reason: object) -> Any:
 
 _DEAD_LETTERED = ("x-death", "x-first-death-", "x-last-death-")
 """Celery delays messages for quorum queues by dead-lettering. With these headers, RabbitMQ drops a retry as a cycle."""
+
+_PASSED_ON = (*COUNTERS, KEPT_HEADER, OTHER_CALL)
+"""The headers of this package that a retry inherits."""
 
 _KEPT_BACK = "idempotency_send"
 """The attribute of a task's request with the function that sends the message of its retry."""

@@ -1,4 +1,4 @@
-"""A worker reports to the outbox what became of a task with ``resend_after``.
+"""A worker reports to the outbox what became of a staged task.
 
 It uses signals, because a project may override hooks such as ``on_success`` without calling ``super()``.
 """
@@ -35,6 +35,9 @@ SENT = "idempotency_retry"
 ANSWERED = "idempotency_answered"
 """The attribute of a task's request that says that its operation has finished, even if with a refusal."""
 
+OTHER_CALL = "idempotency_other_call"
+"""The header that says that a retry has got arguments of its own, such as the next page."""
+
 
 class NeedlessMessage(Ignore):  # type: ignore[misc]
     """Unlike the project's own ``Ignore``, it says nothing about the task."""
@@ -43,12 +46,26 @@ class NeedlessMessage(Ignore):  # type: ignore[misc]
 def ignore_needless_message(task: Any) -> None:
     """:raises NeedlessMessage: it would begin a second series of retries, or run a task that is done."""
     request = task.request
-    if expected_at := request.get(COPY_HEADER):
+    if expected_at := _read_header(request, COPY_HEADER):
         _require_row(request.id, expected_at=expected_at, resend_at__isnull=False)
-    elif captured_at := request.get(KEPT_HEADER, {}).get(request.id):
-        _pause, longest_wait = task.find_resend_limits()
-        if time.time() - captured_at > longest_wait:  # A copy may have run, and its record may have expired.
+    elif captured_at := _find_capture_time(request):
+        pause, longest_wait = task.find_resend_limits()
+        # A copy may have ended the task by now. Even a replay would start a linked task again. A retry may be other
+        # work without saying so, if an earlier release has sent it. So it is dropped only when a record may be gone.
+        trusted_for = max(pause, longest_wait) if request.retries else pause
+        if time.time() - captured_at > trusted_for:
             _require_row(request.id)
+
+
+def _find_capture_time(request: Any) -> float | None:
+    """Return when a task was staged, or None if no row waits for its report."""
+    captured_at: float | None = (_read_header(request, KEPT_HEADER) or {}).get(request.id)
+    return captured_at
+
+
+def _read_header(request: Any, name: str) -> Any:
+    # Task protocol 1 makes no attributes of headers, and some tracers replace request.headers.
+    return request.get(name) or (request.headers or {}).get(name)
 
 
 def _require_row(staged_id: UUID, **conditions: Any) -> None:
@@ -58,12 +75,15 @@ def _require_row(staged_id: UUID, **conditions: Any) -> None:
 
 @signals.task_postrun.connect
 def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: Any) -> None:
-    if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessMessage):
+    if not _is_kept(sender) or not _find_capture_time(sender.request) or isinstance(retval, NeedlessMessage):
         return
     retry = sender.request.get(SENT, retval)  # A task may send its retry, and then end in another way.
     is_refusal = isinstance(retval, Declined) and sender.request.get(ANSWERED)
     if isinstance(retry, Retry):
-        pause, _longest_wait = sender.find_resend_limits()
+        pause, longest_wait = sender.find_resend_limits()
+        if _read_header(sender.request, OTHER_CALL):
+            # Too late for a copy, so a lost retry is listed. A copy would replay the first call, and count as done.
+            pause += longest_wait
         countdown = retry.when if isinstance(retry.when, int | float) else find_countdown(retry.when)
         _change_row(task_id, partial(sent_tasks.expect, countdown=float(countdown), pause=pause))
     elif state in (states.SUCCESS, states.IGNORED) or is_refusal:

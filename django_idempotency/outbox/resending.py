@@ -1,4 +1,4 @@
-"""Send a task with ``resend_after`` again if no worker has reported on it. Its message may be lost."""
+"""Send a staged ``IdempotentTask`` again if no worker has reported on it. Its message may be lost."""
 
 from __future__ import annotations
 

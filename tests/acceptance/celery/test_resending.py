@@ -1,4 +1,4 @@
-"""Staged tasks with ``resend_after``, on real brokers. The test is the worker, so that it can lose a message."""
+"""Staged tasks that may be lost, on real brokers. The test is the worker, so that it can lose a message."""
 
 import time
 from contextlib import suppress
@@ -14,7 +14,9 @@ from celery.backends.base import BaseBackend
 from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 from celery.signals import task_failure, task_revoked
 from celery.worker import state
+from django.db import connection
 from django.db.models import F
+from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
 from django.utils import timezone
 
@@ -50,8 +52,8 @@ class Worker:
 
     def run(self, message=None):
         message = message or self.fetch()
-        args, kwargs, _ = message.decode()
-        request = {**message.headers, "delivery_info": message.delivery_info}
+        args, kwargs, followers = message.decode()
+        request = {**message.headers, **followers, "delivery_info": message.delivery_info}
         task = receipt.app.tasks[request["task"]]
         build_tracer(task.name, task, app=task.app)(request["id"], args, kwargs, request)
 
@@ -62,11 +64,11 @@ def worker(committed_on_server, broker, monkeypatch):
     monkeypatch.setattr(staging, "Patience", lambda: Patience(60))  # for a busy machine
     with Celery(set_as_current=False, fixups=[]) as app:
         app.conf.update(broker_url=broker.url, broker_transport_options=broker.options, task_default_queue=broker.queue)
-        options = {"autoretry_for": (OSError,), "default_retry_delay": 3600, "resend_after": timedelta(minutes=5)}
+        options = {"autoretry_for": (OSError,), "default_retry_delay": 3600}
         task = app.task(send_receipt, base=IdempotentTask, shared=False, lazy=False, **options)
         monkeypatch.setitem(globals(), "receipt", task)
-        with app.connection_for_read() as connection:
-            yield Worker(app.amqp.queues[broker.queue].bind(connection.default_channel))
+        with app.connection_for_read() as reading:
+            yield Worker(app.amqp.queues[broker.queue].bind(reading.default_channel))
 
 
 def sweep_after(minutes):
@@ -78,7 +80,7 @@ def sweep_after(minutes):
     return sweep.tasks["tasks_resent"]
 
 
-def test_without_the_option_a_message_that_a_dying_worker_has_fetched_is_lost(worker):
+def test_with_resend_after_none_a_message_that_a_dying_worker_has_fetched_is_lost(worker):
     receipt.resend_after = None
     stage(receipt)
     worker.fetch()
@@ -94,6 +96,79 @@ def test_lost_messages_are_sent_again_under_their_ids_with_growing_pauses(worker
     for _ in ids:
         worker.run()
     assert (mail.call_count, StagedTask.objects.count()) == (3, 0)
+
+
+def declare(monkeypatch, function, **options):
+    task = receipt.app.task(function, base=IdempotentTask, shared=False, lazy=False, **options)
+    monkeypatch.setitem(globals(), function.__name__, task)
+    return task
+
+
+def test_a_task_that_may_make_a_new_key_in_each_run_gets_no_copy_and_is_listed(worker, monkeypatch):
+    @once(key=lambda: uuid4().hex, name=f"tests.{uuid4().hex}")
+    def remind():
+        mail()
+
+    stage(declare(monkeypatch, remind))
+    delayed = worker.fetch()
+    assert (sweep_after(58), measure_backlog("default").failed) == (0, 0)
+    assert (sweep_after(3), measure_backlog("default").failed, worker.queue.get()) == (0, 1, None)
+    worker.run(delayed)
+    assert (mail.call_count, StagedTask.objects.count()) == (1, 0)
+
+
+@pytest.mark.wide
+def test_a_task_whose_key_is_a_callable_gets_copies_if_it_asks_for_them(worker, monkeypatch):
+    @once(key=lambda staged_id: staged_id, name=f"tests.{uuid4().hex}")
+    def remind(staged_id):
+        mail()
+
+    stage(declare(monkeypatch, remind, resend_after=timedelta(minutes=5)))
+    worker.fetch()
+    assert sweep_after(6) == 1
+
+
+@pytest.mark.wide
+def test_a_message_that_its_copy_has_overtaken_starts_no_linked_task_again(worker, monkeypatch):
+    stage(receipt.s().set(link=receipt.app.signature("follower")))
+    delayed = worker.fetch()
+    assert sweep_after(6) == 1
+    worker.run()
+    assert worker.fetch().headers["task"] == "follower"
+    monkeypatch.setattr(reports, "time", SimpleNamespace(time=lambda: time.time() + 6 * 60))
+    worker.run(delayed)
+    receipt.app.send_task("last")
+    assert worker.fetch().headers["task"] == "last"
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("failures", [0, 1])
+def test_the_lost_retry_for_the_next_page_is_listed_and_not_taken_for_done(worker, monkeypatch, failures):
+    @once(key="{page}", name=f"tests.{uuid4().hex}")
+    def export(page):
+        if page == 1:
+            task.retry(args=[2], throw=False)
+        else:
+            mail()
+
+    task = declare(monkeypatch, export, autoretry_for=(OSError,))
+    mail.side_effect = [OSError] * failures + [None]
+    stage(task, 1)
+    for _ in range(1 + failures):
+        worker.run()
+    delayed = worker.fetch()
+    assert (sweep_after(60), sweep_after(12 * 60), measure_backlog("default").failed) == (0, 0, 1)
+    worker.run(delayed)
+    assert (mail.call_count, StagedTask.objects.count()) == (1 + failures, 0)
+
+
+@pytest.mark.wide
+def test_a_task_that_was_not_staged_needs_no_table_of_tasks(worker):
+    receipt.delay("order-7")
+    with CaptureQueriesContext(connection) as queries:
+        worker.run()
+    assert mail.call_count == 1
+    assert "staged_task" not in str(queries.captured_queries)
 
 
 def test_a_long_queue_gets_one_copy_which_does_nothing_even_after_the_retention(worker):
@@ -127,7 +202,7 @@ def test_with_track_started_a_needless_copy_leaves_the_state_alone(worker, monke
     app = receipt.app
     app.conf.task_track_started = True
     del app.tasks[receipt.name]
-    task = app.task(send_receipt, base=IdempotentTask, shared=False, lazy=False, resend_after=timedelta(minutes=5))
+    task = app.task(send_receipt, base=IdempotentTask, shared=False, lazy=False)
     monkeypatch.setitem(globals(), "receipt", task)
     task.backend = Results(app)
     mail.side_effect = error
@@ -243,9 +318,7 @@ def test_a_task_whose_operation_has_recorded_a_refusal_is_done(worker, no_operat
     def renew(op, *, staged_id):
         return op.finish(mail, status=402)
 
-    task = receipt.app.task(renew, base=IdempotentTask, shared=False, lazy=False, resend_after=timedelta(minutes=5))
-    monkeypatch.setitem(globals(), "renew", task)
-    stage(task)
+    stage(declare(monkeypatch, renew))
     worker.run()
     assert (mail.call_count, find_fate()) == (1, "done")
 

@@ -201,6 +201,22 @@ def test_a_lost_task_is_sent_again_by_the_other_side_and_its_copies_run_once(sid
     assert (count_effects(sides), worker.ask("count_tasks")) == ({"run": 1}, 0)
 
 
+def test_a_task_that_an_old_release_has_staged_without_resend_after_runs_although_it_has_no_row(sides):
+    (message,) = sides.old.ask("send_reminder", intent=sides.key, by_default=True)
+    sides.new.ask("run_reminder", message=message)
+    assert (count_effects(sides), sides.new.ask("count_tasks")) == ({"run": 1}, 0)
+
+
+def test_a_task_that_an_old_worker_has_run_gets_no_copy_when_its_record_of_one_day_may_be_gone(sides):
+    (message,) = sides.new.ask("send_reminder", intent=sides.key, by_default=True)
+    sides.old.ask("run_reminder", message=message)
+    (copy,) = sides.new.ask("resend_reminders", minutes_later=6)
+    sides.old.ask("run_reminder", message=copy)
+    assert sides.new.ask("resend_reminders", minutes_later=13 * 60) == []
+    assert (count_effects(sides), sides.new.ask("count_tasks")) == ({"run": 1}, 1)
+    sides.new.ask("discard_tasks")
+
+
 def test_an_old_sweeper_never_sends_a_held_task_and_makes_no_new_one_send_it_twice(sides):
     old, new, key = sides.old, sides.new, sides.key
     new.ask("hold_task", text=key, dies_at="before_hooks")

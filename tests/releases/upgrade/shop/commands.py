@@ -83,8 +83,8 @@ def send_tasks():
     return import_module("shop.staged").sweep_and_receive()
 
 
-def send_reminder(intent):
-    return import_module("shop.resent").send(intent)
+def send_reminder(intent, by_default=False):
+    return import_module("shop.resent").send(intent, by_default)
 
 
 def resend_reminders(minutes_later):

@@ -24,9 +24,17 @@ def remind(intent, amount):
     note(intent, "run", repr(amount))
 
 
-def send(intent):
+@app.task(base=IdempotentTask, shared=False)
+@once(key="{intent}")
+def remind_by_default(intent, amount):
+    """Up to format 7, it keeps no row, and its worker reports nothing."""
+    note(intent, "run", repr(amount))
+
+
+def send(intent, by_default):
+    task = remind_by_default if by_default else remind
     with transaction.atomic():
-        stage(remind.s(intent, amount=Decimal("0.30")).set(queue="reminders"))
+        stage(task.s(intent, amount=Decimal("0.30")).set(queue="reminders"))
     return _receive()
 
 
@@ -42,7 +50,7 @@ def run(message):
     headers = message["headers"]
     arguments, keywords, _ = loads(message["body"])
     request = headers | {"called_directly": False, "args": arguments, "kwargs": keywords}
-    trace_task(remind, headers["id"], arguments, keywords, request=request, app=app)
+    trace_task(app.tasks[headers["task"]], headers["id"], arguments, keywords, request=request, app=app)
 
 
 def _receive():
