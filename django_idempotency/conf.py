@@ -401,6 +401,7 @@ class Settings:
         if "LEASE" not in configured:
             self._policy_defaults["silence"] = values["RENEWAL_CAP"]
         self._has_default_methods = "METHODS" not in configured
+        self.has_default_retention = "RETENTION" not in configured
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"There is no IDEMPOTENCY setting {name!r}.")

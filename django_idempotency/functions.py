@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from functools import wraps
 from importlib.machinery import ModuleSpec
 from inspect import BoundArguments, Signature, isasyncgenfunction, isgeneratorfunction, unwrap
@@ -47,6 +48,9 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 _Reader = Callable[[Mapping[str, Any]], str]
 
+_DEFAULT_RETENTION = timedelta(days=7)
+"""A message may come again after a long weekend without workers."""
+
 
 def once(
     *,
@@ -70,6 +74,7 @@ def once(
     :param fields: these fields of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes,
         body_codec, using and fingerprint. If you set no mode, a call inside a transaction joins that transaction
         (ATOMIC mode). Any other call runs in LEASED mode. For an operation, set the fields on ``@operation`` instead.
+        Unless you set ``retention`` or RETENTION, a record is kept for seven days, or MAX_RETENTION if that is less.
     :raises PolicyError: an argument is wrong.
     :raises TypeError: what is decorated cannot be protected.
     """
@@ -93,7 +98,7 @@ def once(
                 request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
             if callable(key) and rules.names_fields:  # Otherwise, another call with that key gets KeyReused.
                 refuse_missing_part(request.key)
-            resolved = current().resolve(policy)
+            resolved = _resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)
             return work.unpack(run_under_key(request, resolved, lambda: work.act(bound), protected))
@@ -103,11 +108,21 @@ def once(
             return wraps(function)(to_async(protected))
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
+        # Without the longer default of the retention: the outbox must not count on it, because the worker that has run
+        # a task may be of an earlier release.
         protected.once_policy = policy  # type: ignore[attr-defined]
         protected.once_has_template = isinstance(key, str)  # type: ignore[attr-defined]
         return protected
 
     return protect
+
+
+def _resolve(policy: IdempotencyPolicy) -> ResolvedPolicy:
+    settings = current()
+    resolved = settings.resolve(policy)
+    if policy.retention is None and settings.has_default_retention:
+        return resolved.kept_for_at_least(min(_DEFAULT_RETENTION, settings.MAX_RETENTION))
+    return resolved
 
 
 def _build_request(

@@ -27,7 +27,6 @@ IDEMPOTENCY = {
     **IDEMPOTENCY,
     "REQUIRED": env.bool("IDEMPOTENCY_REQUIRED", default=True),
     "MAX_WAIT": timedelta(seconds=env.float("IDEMPOTENCY_MAX_WAIT", default=1.5)),
-    "RETENTION": timedelta(seconds=env.float("IDEMPOTENCY_RETENTION", default=24 * 3600)),
     # Failpoints kill workers on purpose. Never enable them in production.
     "FAILPOINTS_ENABLED": env.bool("IDEMPOTENCY_FAILPOINTS_ENABLED", default=False),
 }

@@ -84,6 +84,8 @@ class IdempotencyPolicy:
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
         the other modes a duplicate gets 409 at once, unless you set ``duplicates_wait``.
     :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
+        ``@once`` has a default of seven days, and an operation keeps its record at least for its
+        ``downstream_retention``.
     :param outcomes: an :class:`OutcomeRules` that says which responses are recorded, and which let a retry run again.
     :param max_response_bytes: the size of the largest response body that is stored. After a larger response, a retry
         gets 410 response-not-stored, and does not run the view again. With 0, no body is stored.
@@ -254,6 +256,9 @@ class ResolvedPolicy:
     def longest_pause(self) -> float:
         """The seconds that a duplicate may wait, and still find the record of a request that ends right now."""
         return self.retention.total_seconds() / 2
+
+    def kept_for_at_least(self, retention: timedelta) -> ResolvedPolicy:
+        return self if self.retention >= retention else replace(self, retention=retention)
 
     def pack(self, response: RecordedResponse) -> RecordedResponse:
         """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""

@@ -38,21 +38,20 @@ def check_operations(**_: Any) -> list[CheckMessage]:
 def check_definitions() -> Iterator[CheckMessage]:
     for definition in load_operations().values():
         try:
-            policy = current().resolve(definition.policy)
+            current().resolve(definition.policy)
         except ImproperlyConfigured as error:
             yield build_message("E021", str(error), "Correct the operation, or the setting.", definition.name)
             continue
         for system, options in definition.systems.items():
             yield from _check_system(definition, system, options)
-        pause = definition.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
-        if policy.longest_pause < pause.total_seconds():
+        if definition.least_retention > current().MAX_RETENTION:
+            needed = spell_duration(definition.least_retention)
             yield build_message(
-                "W061",
-                f"While the outcome of {definition.name!r} is unknown, a client may be told to wait for "
-                f"{spell_duration(pause)} after the lease (stale_after and a minute). That is more than half of the "
-                f"retention of {spell_duration(policy.retention)}. If another process finishes the operation "
-                "meanwhile, and its record expires before the retry, the operation runs again.",
-                f"{_advise_retention(2 * pause)} Or lower stale_after.",
+                "E021",
+                f"Records of {definition.name!r} must be kept for {needed}: for as long as another system remembers "
+                "their keys (downstream_retention), and for twice the time that a client may be told to wait "
+                f"(stale_after and a minute). MAX_RETENTION allows only {spell_duration(current().MAX_RETENTION)}.",
+                f"Raise IDEMPOTENCY['MAX_RETENTION'] to {needed}. Then run manage.py idempotency partitions.",
                 definition.name,
             )
 
@@ -82,22 +81,6 @@ def _check_system(definition: Definition, system: str | None, options: CallOptio
             "and stale_after.",
             definition.name,
         )
-    if options.takes_keys and policy.retention < options.retention:
-        yield build_message(
-            "W044",
-            f"Records of {definition.name!r} are kept for {spell_duration(policy.retention)}, and the other system "
-            f"remembers its keys for {spell_duration(options.retention)}. If a client uses a key again in between, the "
-            "operation gets the first result of the other system, perhaps for another amount.",
-            _advise_retention(options.retention),
-            definition.name,
-        )
-
-
-def _advise_retention(needed: timedelta) -> str:
-    advice = f"Raise the retention of the operation to {spell_duration(needed)}"
-    if needed > current().MAX_RETENTION:
-        return f"{advice}, and IDEMPOTENCY['MAX_RETENTION'] too. Then run manage.py idempotency partitions."
-    return f"{advice}."
 
 
 def check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:

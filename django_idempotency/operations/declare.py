@@ -23,12 +23,12 @@ from ..core.policy import (
 from ..core.states import IdempotencyMode
 from .answers import Answer, is_of_function
 from .claim import PhasedClaim
-from .definitions import CallOptions, Definition, Resolver, register
+from .definitions import DOWNSTREAM_RETENTION, CallOptions, Definition, Resolver, register
 from .hold_reasons import MisusedOperation
 from .run import run
 from .steps import Op
 from .systems import System, check_callable, check_duration
-from .terms import agree
+from .terms import agree, keep_long_enough
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -65,7 +65,7 @@ class Operation(Generic[Parameters]):
             )
         ours = current().resolve(self.definition.policy)
         self._check_policy(ours, claim)
-        claim.policy = agree(claim.policy, ours)
+        claim.policy = keep_long_enough(agree(claim.policy, ours), self.definition)
         answer = run(claim, self.definition, parameters)
         if not is_of_function(claim.row.scope):
             claim.watch_rest_of_view()
@@ -104,7 +104,7 @@ def operation(
     resolver: Resolver | None = None,
     void: Callable[..., Any] | None = None,
     call_timeout: timedelta = timedelta(seconds=10),
-    downstream_retention: timedelta = timedelta(hours=24),
+    downstream_retention: timedelta = DOWNSTREAM_RETENTION,
     stale_after: timedelta | None = None,
     give_up_after: timedelta = timedelta(minutes=5),
     systems: Sequence[System] = (),
@@ -123,9 +123,13 @@ def operation(
         ``op.finish(...)``. Give the void's calls new names: reusing the name of the unanswered call sends that request
         again. A suspended worker may still send the original request after the reversal, so the reversal must work in
         that order too.
-    :param call_timeout: the longest time that a call may take. To enforce it, pass ``op.call_timeout`` to your client.
+    :param call_timeout: how long to wait for the other system. The package does not interrupt a call, so pass
+        ``op.call_timeout`` to your client. requests and httpx apply it to each wait for data, so an answer that
+        trickles in can take longer. The lease is renewed meanwhile, for up to RENEWAL_CAP, so nobody else sends the
+        call.
     :param downstream_retention: how long the other system remembers a derived key. After three quarters of that time, a
-        call is neither sent again nor reversed.
+        call is neither sent again nor reversed. The record is kept at least this long, so the time may not exceed
+        MAX_RETENTION.
     :param stale_after: the time from the end of a lease until a sweeper takes over. None means twice the longest
         time-out of a call.
     :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.

@@ -13,6 +13,9 @@ from ..core.policy import IdempotencyPolicy
 from ..core.progress import Progress, Step
 from ..core.states import Record
 
+DOWNSTREAM_RETENTION = timedelta(hours=24)
+"""The default. An operation that declares nothing about another system is not taken to mean it."""
+
 
 @dataclass(frozen=True)
 class Happened:
@@ -128,6 +131,20 @@ class Definition:
     def time_for_sweeper(self) -> timedelta:
         """How long after the end of a lease a sweeper has taken over. By default, one looks each minute."""
         return self.stale_after + timedelta(minutes=1)
+
+    @property
+    def least_retention(self) -> timedelta:
+        """How long a record must last, whatever its policy says.
+
+        While another system remembers a derived key, a reused key would get its old answer, perhaps for another amount.
+        And a client that is told to wait for a sweeper must still find the record afterwards.
+        """
+        remembered = [
+            options.retention
+            for options in self.systems.values()
+            if not self.needs_person(options) or options.retention != DOWNSTREAM_RETENTION
+        ]
+        return max([2 * self.time_for_sweeper, *remembered])
 
 
 registry: dict[str, Definition] = {}

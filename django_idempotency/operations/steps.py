@@ -76,7 +76,7 @@ class Op:
 
     @property
     def call_timeout(self) -> float:
-        """The seconds that a call may take. Pass this value to the client library that makes the call. Read it inside
+        """The time-out of a call, in seconds. Pass this value to the client library that makes the call. Read it inside
         the function that you pass to ``op.call``, where it is the time-out of that call's system."""
         return self._options.timeout.total_seconds()
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from ..conf import current
 from ..core.policy import BodyCodec, IdempotencyPolicy, ResolvedPolicy
+from .definitions import Definition
 
 _TERMS = ("retention", "max_response_bytes", "body_codec")
 
@@ -35,6 +36,11 @@ def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
     if usual.max_response_bytes not in (view.max_response_bytes, operation.max_response_bytes):
         adopted["max_response_bytes"] = min(view.max_response_bytes, operation.max_response_bytes)
     return replace(view, **adopted)
+
+
+def keep_long_enough(policy: ResolvedPolicy, definition: Definition) -> ResolvedPolicy:
+    """Only the checks object if MAX_RETENTION is too short, because an operation that has begun must finish."""
+    return policy.kept_for_at_least(min(definition.least_retention, current().MAX_RETENTION))
 
 
 def note_terms(agreed: ResolvedPolicy, operation: ResolvedPolicy) -> dict[str, Any]:

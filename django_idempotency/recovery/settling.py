@@ -33,7 +33,7 @@ from ..operations.discovery import definition_of
 from ..operations.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, describe, locate
 from ..operations.open_calls import time_until_overdue
 from ..operations.run import run
-from ..operations.terms import restore_terms
+from ..operations.terms import keep_long_enough, restore_terms
 from ..preconditions.operations import raise_version_of_mark
 from ..signals import report
 from ..storage import Store, store_for
@@ -352,9 +352,9 @@ def _restore_policy(record: Record) -> ResolvedPolicy:
     unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)
     declared = definition.policy if definition else unknown
     policy = current().resolve(declared)
-    if record.progress is None or not record.progress.terms:
-        return policy
-    codec = None
-    if "body_codec" in record.progress.terms:
-        codec = find_view_codec(record.scope) or declared.body_codec
-    return restore_terms(policy, record.progress.terms, codec)
+    if record.progress is not None and record.progress.terms:
+        codec = None
+        if "body_codec" in record.progress.terms:
+            codec = find_view_codec(record.scope) or declared.body_codec
+        policy = restore_terms(policy, record.progress.terms, codec)
+    return keep_long_enough(policy, definition) if definition else policy

@@ -11,7 +11,7 @@ tests:
       - series: django_idempotency_stale{database="default"}
         values: 0x10 1x10 0x20 1x60
       - series: django_idempotency_partitions_ahead_seconds{database="default"}
-        values: 260000x30 259000x60
+        values: 778000x30 777000x60
     promql_expr_test:
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyNeedsReview", alertstate="firing"})
         eval_time: 9m

@@ -101,14 +101,14 @@ groups:
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyoldestinflight
 
       - alert: IdempotencyPartitionsRunOut
-        expr: django_idempotency_partitions_ahead_seconds < 3 * 86400
+        expr: django_idempotency_partitions_ahead_seconds < 9 * 86400
         for: 10m
         labels:
           severity: page
         annotations:
           summary: Partitions of {{ $labels.database }} end in {{ $value | humanizeDuration }}
           why: >-
-            The default retention of one day, and two days to act. If your longest retention is not one day,
+            The seven days for which @once keeps a record, and two days to act. If your MAX_RETENTION is not seven days,
             change the threshold by the difference. Once less than the retention is left, requests are refused with 503
             before they run.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencypartitionsrunout

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from functools import partial
 
 import pytest
 
-from django_idempotency.operations import operation
+from django_idempotency.operations import System, operation
 from django_idempotency.operations.checks import check_operations
-from django_idempotency.operations.definitions import registry
 
 pytestmark = pytest.mark.django_db
 
@@ -46,23 +44,19 @@ def test_a_call_that_no_sweeper_reaches_in_time(faults, remembered, said):
     assert faults(downstream_takes_keys=True, downstream_retention=timedelta(seconds=remembered)) == said
 
 
-@pytest.mark.parametrize(("kept", "said"), [(timedelta(days=1), set()), (timedelta(hours=23), {"W044"})])
-def test_a_key_that_another_system_remembers_for_longer(faults, kept, said):
-    assert faults(downstream_takes_keys=True, retention=kept) == said
+@pytest.mark.parametrize(("days", "said"), [(7, set()), (8, {"E021"})])
+def test_a_key_that_another_system_remembers_for_longer_than_max_retention(faults, days, said):
+    assert faults(downstream_takes_keys=True, downstream_retention=timedelta(days=days)) == said
 
 
 @pytest.mark.wide
-def test_the_hint_of_w044_names_all_that_a_retention_of_45_days_needs(no_operations, settings):
-    long = timedelta(days=45)
-    declare = partial(operation, "tests.checked", downstream_takes_keys=True, downstream_retention=long)
-    declare()(lambda op: op.finish(dict))
-    (warning,) = check_operations()
-    assert "45 days" in warning.msg
-    assert "MAX_RETENTION" in warning.hint
+def test_the_hint_names_all_that_a_system_with_a_memory_of_45_days_needs(no_operations, settings):
+    bank = System("bank", takes_keys=True, retention=timedelta(days=45))
+    operation("tests.checked", systems=[bank])(lambda op: op.finish(dict))
+    (error,) = check_operations()
+    assert "['MAX_RETENTION'] to 45 days" in error.hint
 
-    del registry["tests.checked"]
-    declare(retention=long)(lambda op: op.finish(dict))
-    settings.IDEMPOTENCY = {"MAX_RETENTION": long}
+    settings.IDEMPOTENCY = {"MAX_RETENTION": timedelta(days=45)}
     assert check_operations() == []
 
 
@@ -71,11 +65,10 @@ def test_an_operation_that_exceeds_max_retention_is_reported_without_a_traceback
     assert faults(retention=timedelta(days=45)) == {"E021"}
 
 
-# Half of it, against stale_after of 20 s and a minute until the next sweep.
 @pytest.mark.wide
-@pytest.mark.parametrize(("kept", "said"), [(160, set()), (159, {"W061"})])
-def test_a_record_that_may_expire_while_its_client_waits(faults, kept, said):
-    assert faults(retention=timedelta(seconds=kept)) == said
+@pytest.mark.parametrize(("days", "said"), [(3, set()), (4, {"E021"})])
+def test_a_client_that_may_wait_for_more_than_half_of_max_retention(faults, days, said):
+    assert faults(stale_after=timedelta(days=days)) == said
 
 
 def test_what_is_a_persons_anyway_needs_no_time(faults):
