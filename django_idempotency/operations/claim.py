@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import Any
 from uuid import UUID, uuid5
@@ -62,7 +63,7 @@ from .hold_reasons import (
     build_reason,
     name_step,
 )
-from .late_writes import LateWrites
+from .late_writes import fail_in_development, log_late_write
 from .open_calls import wait_before_retry, wait_for_sweeper
 from .other_databases import OtherDatabases
 
@@ -134,7 +135,6 @@ class PhasedClaim(Claim):
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
         self._other_databases = OtherDatabases(self.store.alias)
-        self.late_writes = LateWrites()
 
     def try_claim(self) -> ClaimAnswer:
         commit_before_claim(self)
@@ -460,14 +460,16 @@ class PhasedClaim(Claim):
 
     def watch_rest_of_view(self) -> None:
         """Call this when the operation has returned. Its ``on_commit`` hooks have run by then."""
-        self.late_writes.start()
-        self.after_end.append(lambda: self.late_writes.warn_if_written(self.row.scope))
+        self.writes = Writes(in_transaction=())
+        self.after_end.append(partial(log_late_write, self.writes, self.row.scope))
 
-    def before_rendering(self) -> None:
-        self.late_writes.stop()
+    def finish(self, result: HandlerResult) -> RecordedResponse | None:
+        sealed = super().finish(result)
+        if self.writes:
+            fail_in_development(self.writes, self.row.scope)
+        return sealed
 
     def abandon(self, error: BaseException | None = None) -> None:
-        self.late_writes.stop()
         super().abandon(error)
         if self.sealed is not None and fails_whole_request(error):
             # The operation has committed. An error from a function called after it would tell the client that nothing

@@ -82,7 +82,7 @@ class RetrySafety:
         trial = Trial(request, client_of(user), effects, outside, kill)
         if other_headers:
             other_headers = {**key, **other_headers}
-        with hiding_provoked_failures(), _collect_late_writes() as late_writes:
+        with hiding_provoked_failures(), _refusing_late_writes():
             if sent is not None:
                 trial.try_from_scratch(sent)
             trial.try_attempts(at_once)
@@ -92,7 +92,6 @@ class RetrySafety:
             trial.try_voids()
 
         not_tried = trial.report.not_tried
-        not_tried.extend(f"a sweeper that finishes the operation: {warning}" for warning in sorted(late_writes))
         if headers and other_headers is None:
             not_tried.append("another caller, if the headers name the caller: pass other_headers")
         if outside is None:
@@ -116,8 +115,9 @@ def _require_workers() -> None:
 
 
 @contextmanager
-def _collect_late_writes() -> Iterator[set[str]]:
-    """Yield a set that gets each warning about a write after an operation, even if it was logged before."""
+def _refusing_late_writes() -> Iterator[None]:
+    """Fail for a write after an operation. It explains any other failure, such as the status 500 of its request."""
+    __tracebackhide__ = True
     late_writes: set[str] = set()
 
     def note(message: str, **_: Any) -> None:
@@ -126,6 +126,8 @@ def _collect_late_writes() -> Iterator[set[str]]:
 
     noticed.connect(note)
     try:
-        yield late_writes
+        yield
     finally:
         noticed.disconnect(note)
+        if late_writes:
+            raise AssertionError("\n".join(sorted(late_writes)))

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 
-from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
@@ -33,20 +32,6 @@ def is_write(sql: object) -> bool:
 def find_written_table(sql: object) -> str | None:
     written = _WRITTEN_TABLE.match(str(sql))
     return written["table"] if written else None
-
-
-def select_project_tables(tables: set[str]) -> list[str]:
-    """Return those that belong to a model, which leaves out the database cache, but not to sessions or this package."""
-    if not tables:
-        return []
-    selected = set()
-    for model in apps.get_models(include_auto_created=True):
-        meta = model._meta  # noqa: SLF001 - documented
-        # Not by the base class of sessions, from which the models of some engines do not inherit.
-        is_bookkeeping = meta.app_label == "django_idempotency" or meta.pk.name == "session_key"
-        if meta.db_table in tables and not is_bookkeeping:
-            selected.add(meta.db_table)
-    return sorted(selected)
 
 
 @contextmanager

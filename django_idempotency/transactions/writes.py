@@ -55,9 +55,14 @@ class Written(Enum):
 class _Changes:
     """What the statements on one connection have left behind."""
 
-    has_effect: bool = False
+    effect_table: str | None = None
+    """The first table of the project that the handler has written to."""
     incidental_tables: frozenset[str] = frozenset()
     called_names: frozenset[str] = frozenset()
+
+    @property
+    def has_effect(self) -> bool:
+        return self.effect_table is not None
 
 
 class _Log:
@@ -95,8 +100,8 @@ class _Log:
         tables = set(statements.find_tables(statement))
         changes = self.changes
         self.has_seen_write |= bool(tables)
-        if by_handler and not all(map(statements.is_bookkeeping, tables)):
-            self.changes = replace(changes, has_effect=True)
+        if by_handler and (of_project := [table for table in tables if not statements.is_bookkeeping(table)]):
+            self.changes = replace(changes, effect_table=min(of_project))
         elif tables:
             self.changes = replace(changes, incidental_tables=changes.incidental_tables | tables)
         elif by_handler:
@@ -243,6 +248,14 @@ class Writes(db.TransparentWrapper):
         self._read()
         outside = [log for connection, log in self._logs.items() if connection not in self._transactions]
         return self._has_other_effect or any(log.changes.has_effect or log.has_called_routine() for log in outside)
+
+    def describe_seen_effect(self) -> str | None:
+        """Say what the handler has done, as far as its statements and messages show. This sends no query."""
+        self._read()
+        for log in self._logs.values():
+            if table := log.changes.effect_table:
+                return "wrote to the database" if table == statements.ANY_TABLE else f"wrote to the table {table}"
+        return "sent a task" if self._has_other_effect else None
 
     def follow_handler(self) -> bool:
         """Return whether a table of the project has been written to after the handler."""

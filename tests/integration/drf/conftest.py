@@ -44,7 +44,7 @@ def replicated(make_model, settings):
 
 
 @pytest.fixture
-def shop(request, make_model, no_operations):
+def shop(request, make_model, no_operations, late_writes_as_in_production):
     from tests.support.payments.order_programs import Shop
     from tests.support.sites.versioned import concurrency_fields
 

@@ -43,7 +43,7 @@ def set_isolation(level):
 
 
 @pytest.fixture
-def start(make_model, no_operations):
+def start(make_model, no_operations, late_writes_as_in_production):
     """Return a function that starts a history with a new order."""
     related = make_model("Related")
     versioned = make_model("Versioned", version=concurrency_fields.AutoIncVersionField())

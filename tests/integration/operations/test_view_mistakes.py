@@ -181,13 +181,31 @@ def test_w029_warns_of_a_released_success_except_in_phased_mode(shop, mode):
 
 # A write after the operation.
 
+in_production = pytest.mark.usefixtures("late_writes_as_in_production")
 
+
+def test_a_write_after_the_operation_fails_its_request_in_a_test_and_the_retry_charges_nothing(shop):
+    shop.serve_payment(shop.declare(), place_order)
+    with pytest.raises(MisusedOperation, match=rf"auth_group {LATE_WRITE}.*op\.finish"):
+        shop.post()
+    assert (shop.post().status_code, len(shop.charges), count_orders()) == (201, 1, 1)
+
+
+@in_production
+def test_a_write_after_the_operation_fails_its_request_with_debug(shop, settings):
+    settings.DEBUG = True
+    shop.serve_payment(shop.declare(), place_order)
+    with pytest.raises(MisusedOperation, match=LATE_WRITE):
+        shop.post()
+
+
+@in_production
 def test_a_write_after_the_operation_is_logged_once_and_a_sweeper_does_skip_it(shop):
     shop.serve_payment(shop.declare(), place_order)
     assert [shop.post(key).status_code for key in "ab"] == [201, 201]
     (warning,) = shop.warnings
     assert warning.startswith(f"shop.checkout:POST wrote to the table auth_group {LATE_WRITE}.")
-    assert all(words in warning for words in ("would skip", "may be harmless", "op.finish"))
+    assert all(words in warning for words in ("would skip", "op.finish"))
 
     shop.lose_answer_and_sweep("c")
     assert (shop.post("c").status_code, len(shop.charges), count_orders()) == (201, 3, 2)
@@ -200,11 +218,27 @@ def test_a_write_that_is_moved_into_op_finish_is_not_logged_and_a_sweeper_makes_
     assert (shop.post("b").status_code, len(shop.charges), count_orders(), shop.warnings) == (201, 2, 2, [])
 
 
-def test_each_table_that_is_written_after_the_operation_gets_its_own_line(shop):
-    Group.objects.create(name="basket")
-    shop.serve_payment(shop.declare(), lambda request: (User.objects.create(), Group.objects.update(name="order")))
-    shop.post()
-    assert sorted(warning.split()[5] for warning in shop.warnings) == ["auth_group", "auth_user"]
+def test_an_update_of_no_row_and_a_query_after_the_operation_are_no_writes(shop):
+    shop.serve_payment(shop.declare(), lambda request: (Group.objects.update(name="order"), User.objects.count()))
+    assert (shop.post().status_code, shop.warnings) == (201, [])
+
+
+def test_a_log_of_requests_in_finalize_response_is_no_late_write_because_a_replay_makes_it_too(shop):
+    pay = shop.declare()
+
+    class Checkout(IdempotencyMixin, GenericViewSet):
+        permission_classes = ()
+
+        @idempotent(**POLICY)
+        def create(self, request):
+            return Response(status=pay().status)
+
+        def finalize_response(self, *args, **kwargs):
+            place_order()
+            return super().finalize_response(*args, **kwargs)
+
+    shop.serve(Checkout.as_view({"post": "create"}))
+    assert ([shop.post().status_code for _ in range(2)], count_orders(), shop.warnings) == ([201, 201], 2, [])
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE", "INSERT IGNORE"])
@@ -227,6 +261,7 @@ def test_a_template_that_calls_the_operation_leaves_no_execute_wrapper_behind(sh
     assert (count_orders(), connection.execute_wrappers, shop.warnings) == (2, [], [])
 
 
+@in_production
 def test_a_write_to_another_database_after_the_operation_is_logged(shop, eu, settings):
     settings.IDEMPOTENCY = {}
     shop.serve_payment(shop.declare(), lambda request: Group.objects.using(eu).create(name="order"))
@@ -256,6 +291,7 @@ def in_async_view(pay):
 
 @pytest.mark.parametrize("make_view", [in_rest_framework, in_async_view])
 @pytest.mark.parametrize("server", ["wsgi", "asgi"])
+@in_production
 def test_other_kinds_of_views_get_both_warnings(shop, make_view, server):
     shop.serve(make_view(shop.declare()))
     if server == "asgi":
@@ -267,6 +303,7 @@ def test_other_kinds_of_views_get_both_warnings(shop, make_view, server):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
+@in_production
 def test_a_view_of_django_ninja_gets_both_warnings(shop, is_async):
     ninja = pytest.importorskip("ninja")
     from django_idempotency.ninja import idempotent
@@ -326,6 +363,26 @@ eager_app = Celery(set_as_current=False, changes={"task_always_eager": True}, fi
 @eager_app.task(shared=False)
 def place_order_later():
     place_order()
+
+
+queued_app = Celery(set_as_current=False, broker="memory://", fixups=[])
+
+
+@queued_app.task(shared=False)
+def ship():
+    pass
+
+
+def test_a_task_that_is_sent_after_the_operation_fails_its_request(shop):
+    shop.serve_payment(shop.declare(), lambda request: ship.delay())
+    with pytest.raises(MisusedOperation, match=f"sent a task {LATE_WRITE}"):
+        shop.post()
+
+
+@pytest.mark.parametrize("start", [ship.delay, lambda: stage(ship)], ids=["delay", "stage"])
+def test_a_task_that_op_finish_starts_is_not_logged(shop, start):
+    shop.serve_payment(shop.declare(lambda: bool(start())), lambda request: None)
+    assert (shop.post().status_code, shop.warnings) == (201, [])
 
 
 def test_a_write_in_an_eager_task_that_the_operation_stages_is_not_logged(shop):
@@ -388,16 +445,20 @@ def test_a_refusal_after_the_operation_is_not_logged(shop):
     assert (shop.post().status_code, shop.warnings) == (201, [])
 
 
-@pytest.mark.parametrize("is_late", [True, False])
-def test_check_passes_and_reports_a_write_after_the_operation_even_if_it_was_logged_before(shop, is_late):
-    if is_late:
-        shop.serve_payment(shop.declare(), place_order)
-    else:
-        shop.serve_payment(shop.declare(place_order), lambda request: None)
-    shop.post()
-    report = RetrySafety().check("/checkout/", {}, effects=count_orders, outside=lambda: len(shop.charges), at_once=1)
-    assert str(report).count(f"wrote to the table auth_group {LATE_WRITE}") == is_late
-    assert len(shop.warnings) == is_late
+def check(shop):
+    return RetrySafety().check("/checkout/", {}, effects=count_orders, outside=lambda: len(shop.charges), at_once=1)
+
+
+def test_check_fails_for_a_write_after_the_operation_even_if_it_was_logged_before(shop):
+    shop.serve_payment(shop.declare(), place_order)
+    for _ in range(2):
+        with pytest.raises(AssertionError, match=rf"auth_group {LATE_WRITE}.*op\.finish"):
+            check(shop)
+
+
+def test_check_passes_once_the_write_is_in_op_finish(shop):
+    shop.serve_payment(shop.declare(place_order), lambda request: None)
+    assert LATE_WRITE not in str(check(shop))
 
 
 # A redirect after the operation.
