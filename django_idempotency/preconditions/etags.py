@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from hashlib import sha256
 from secrets import token_hex
 from typing import Any
@@ -17,14 +18,14 @@ from rest_framework.exceptions import APIException
 from rest_framework.request import Request
 
 # Compression makes a tag weak, or appends the encoding to it. The tag still names the same version.
-_TAG = re.compile(r'(?:W/)?"(?P<version>-?[0-9]+)(?:[-;].*)?"')
+_TAG = re.compile(r'(?:W/)?"(?P<version>-?[0-9]+)(?:-row-(?P<row>[0-9a-f]+))?(?:[-;].*)?"')
 _OF_MODEL = "-of-"
 
 
 class PreconditionFailed(APIException):
     status_code = 412
     default_code = "precondition_failed"
-    default_detail = "The object has another version. Get it again, and send its ETag in If-Match, with the quotes."
+    default_detail = "The object has changed. Get it again, and send its ETag in If-Match, with the quotes."
 
 
 def read_versions(request: Request, header: str) -> set[str] | None:
@@ -36,6 +37,23 @@ def read_versions(request: Request, header: str) -> set[str] | None:
         match = _TAG.fullmatch(tag)
         versions.add(match["version"] if match else tag)
     return versions
+
+
+def matches_row(request: Request, version: int, digest_row: Callable[[], str] | None) -> bool:
+    """Return whether a tag in ``If-Match`` names this version and, if it has the digest of a row, this row too.
+
+    :param digest_row: None to compare only the version.
+    """
+    tags = [_TAG.fullmatch(tag) for tag in parse_etags(request.headers.get("If-Match", ""))]
+    digests = {tag["row"] for tag in tags if tag and tag["version"] == str(version)}
+    if not digests:
+        return False
+    return digest_row is None or None in digests or digest_row() in digests
+
+
+def name_state(version: int, row_digest: str | None) -> str:
+    """Return the part of a tag that ``If-Match`` compares."""
+    return f"{version}-row-{row_digest}" if row_digest else str(version)
 
 
 def has_tag(request: Request) -> bool:
@@ -53,17 +71,17 @@ def is_tag_of_other_model(request: Request, version_field: Field[Any, Any]) -> b
     return _OF_MODEL in tag and name_model(version_field) not in tag
 
 
-def set_cacheable_etag(response: HttpResponseBase, instance: Model, version: int, suffix: str) -> None:
-    """Tag a response with the version and a digest, because one URL can show many objects and bodies of one version."""
+def set_cacheable_etag(response: HttpResponseBase, instance: Model, state: str, suffix: str) -> None:
+    """Add a digest of the body to the tag, because one URL can show many objects and bodies of one state."""
     # A random tag matches no other response. It stays if the body is never known, as that of a stream.
-    random_tag = response["ETag"] = f'"{version}-{token_hex(16)}{suffix}"'
+    random_tag = response["ETag"] = f'"{state}-{token_hex(16)}{suffix}"'
 
     def set_digest(rendered: HttpResponse) -> None:
         if rendered.get("ETag") == random_tag:  # The project may have set its own tag meanwhile.
             subject = f"{type(instance).__name__} {instance.pk} {rendered.get('Content-Type')}\n".encode()
             # The secret keeps clients from guessing a primary key that the body does not show.
             digest = salted_hmac("django_idempotency.etag", subject + rendered.content, algorithm="sha256")
-            rendered["ETag"] = f'"{version}-{digest.hexdigest()[:32]}{suffix}"'
+            rendered["ETag"] = f'"{state}-{digest.hexdigest()[:32]}{suffix}"'
 
     if isinstance(response, SimpleTemplateResponse):
         response.add_post_render_callback(set_digest)

@@ -33,7 +33,8 @@ from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
 from .actions import RunningAction
 from .chosen_ids import find_id_fields, refuse_overwriting
-from .etags import PreconditionFailed, has_tag, name_model, read_versions, set_cacheable_etag
+from .etags import PreconditionFailed, has_tag, matches_row, name_model, name_state, read_versions, set_cacheable_etag
+from .row_digests import describe_values, digest_shown_row
 from .saves import increment_on_save
 from .versions import LockedVersion, find_version_field
 
@@ -69,6 +70,10 @@ class PreconditionMixin(_Base):
     _has_loaded_another = False
     _last_serializer: Any = None
     _running_action: RunningAction | None = None
+    _as_loaded: tuple[Model, dict[str, str]] | None = None
+    """The object of a GET, and its values before the view could change them."""
+    _own_row_digest: str | None = None
+    """That of the row which a PUT or PATCH has written, read while the row was still locked."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -99,6 +104,12 @@ class PreconditionMixin(_Base):
             if field.source == self.version_field:  # A client that sends back what it has read would reset it.
                 field.read_only, field.required = True, False
         return serializer
+
+    def check_object_permissions(self, request: Request, obj: Any) -> None:
+        # get_object() calls this as soon as it has loaded the object.
+        if self.detect_changes and request.method in _READS and isinstance(obj, Model):
+            self._as_loaded = obj, describe_values(obj)
+        super().check_object_permissions(request, obj)
 
     def finalize_response(self, request: Request, response: Response, *args: Any, **kwargs: Any) -> Response:
         response = super().finalize_response(request, response, *args, **kwargs)
@@ -133,16 +144,24 @@ class PreconditionMixin(_Base):
     def _set_etag(self, response: Response, instance: Model) -> None:
         field = self._require_version_field(instance)
         version = field.value_from_object(instance)
+        row_digest = self._digest_shown_row(instance, field) if self.detect_changes else None
+        state = name_state(version, row_digest)
         if self.request.method not in _READS:
             # The client may send this tag next, in place of one that named its model.
             suffix = name_model(field) if self._has_loaded_another else ""
-            response["ETag"] = f'"{version}{suffix}"'
+            response["ETag"] = f'"{state}{suffix}"'
             return
         suffix = "" if self._is_about_one_object() else name_model(field)
-        set_cacheable_etag(response, instance, version, suffix)
-        if str(version) in (read_versions(self.request, "If-Match") or ()):
-            # The condition holds, but ConditionalGetMiddleware would compare the digest too.
+        set_cacheable_etag(response, instance, state, suffix)
+        if matches_row(self.request, version, (lambda: row_digest) if row_digest else None):
+            # The condition holds, but ConditionalGetMiddleware would compare the digest of the body too.
             self.request.META["HTTP_IF_MATCH"] = "*"
+
+    def _digest_shown_row(self, instance: Model, field: Field[Any, Any]) -> str:
+        if self._own_row_digest:
+            return self._own_row_digest
+        loaded, values = self._as_loaded or (None, {})
+        return digest_shown_row(instance, field, values if loaded is instance else {})
 
     def _require_version_field(self, instance: Model) -> Field[Any, Any]:
         if field := find_version_field(instance, self.version_field):
@@ -202,10 +221,10 @@ class PreconditionMixin(_Base):
     def _check_preconditions(self, version: LockedVersion) -> None:
         wanted = read_versions(self.request, "If-Match")
         unwanted = read_versions(self.request, "If-None-Match")
-        present = {"*", str(version.original)}
-        if wanted is not None and not wanted & present:
-            raise PreconditionFailed
-        if unwanted and unwanted & present:
+        if wanted is not None and "*" not in wanted:
+            if not matches_row(self.request, version.original, version.digest_row if self.detect_changes else None):
+                raise PreconditionFailed
+        if unwanted and unwanted & {"*", str(version.original)}:
             raise PreconditionFailed(_EXISTS)
         if wanted is None and self.precondition_required:
             raise PreconditionRequired
@@ -226,6 +245,9 @@ class PreconditionMixin(_Base):
             return False
         version.finish_change()
         self._show_stored_version(response, version)
+        is_shown = version.is_same_row(self._find_shown_instance(response))
+        is_final = self._running_action is None  # An action may go on to write.
+        self._own_row_digest = version.digest_row() if self.detect_changes and is_shown and is_final else None
         return True
 
     def _make_action_conditional(self, handler: Callable[..., Response]) -> Callable[..., Response]:

@@ -119,4 +119,5 @@ def test_the_example_replays_a_renaming_with_the_present_name_and_tag(db):
 
     assert [rename(*each).status_code for each in (("a", '"1"'), ("b", '"1"'), ("b", '"2"'))] == [200, 412, 200]
     retry = rename("a", '"1"')
-    assert (retry.json()["name"], retry["ETag"]) == ("b", '"3"')
+    assert retry.json()["name"] == "b"
+    assert rename("c", retry["ETag"]).status_code == 200

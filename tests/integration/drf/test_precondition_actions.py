@@ -21,7 +21,7 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
 from tests.support.databases.advisory_locks import run_together
-from tests.support.sites.versioned import action_that, save, serializer_of, stored
+from tests.support.sites.versioned import action_that, save, serializer_of, stored, version_in
 
 CHANGES = {
     "save": save,
@@ -37,7 +37,7 @@ def test_an_action_refuses_a_stale_tag_and_accepts_the_current_one_once(model, s
     assert stored(model) == ("old", "old", 1)
     response = send("post", "1/ship", if_match='"1"')
     _, note, version = stored(model)
-    assert (response["ETag"], response.json()["version"], note) == (f'"{version}"', version, "shipped")
+    assert (version_in(response), response.json()["version"], note) == (version, version, "shipped")
     assert send("post", "1/ship", key="two", if_match='"1"').status_code == 412
 
 
@@ -45,7 +45,7 @@ def test_an_action_refuses_a_stale_tag_and_accepts_the_current_one_once(model, s
 @pytest.mark.wide
 def test_an_action_without_a_tag_runs_and_raises_the_version(model, serve_model, change):
     send = serve_model(model, ship=action_that(CHANGES[change]), precondition_required=True)
-    assert send("post", "1/ship")["ETag"] == '"2"'
+    assert version_in(send("post", "1/ship")) == 2
     model.objects.get().save()  # Other code saves as it did before.
     assert stored(model) == ("old", "shipped", 2)
 
@@ -122,7 +122,7 @@ def test_an_action_may_save_and_then_call_update(model, serve_model):
 
     response = serve_model(model, ship=action_that(save_and_update))("post", "1/ship", if_match='"1"')
     name, note, version = stored(model)
-    assert (name, note, response["ETag"]) == ("new", "shipped", f'"{version}"')
+    assert (name, note, version_in(response)) == ("new", "shipped", version)
 
 
 @pytest.mark.wide
@@ -321,7 +321,7 @@ def test_an_action_that_updates_only_a_child_table_raises_the_version(make_model
     monkeypatch.setattr(gift._meta.apps, "get_models", lambda **_: [gift])
     gift.objects.create(pk=1)
     send = serve_model(gift, ship=action_that(lambda *_: gift.objects.update(ribbon=True)))
-    assert send("post", "1/ship")["ETag"] == '"2"'
+    assert version_in(send("post", "1/ship")) == 2
 
 
 @pytest.mark.wide

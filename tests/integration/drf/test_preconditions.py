@@ -21,6 +21,7 @@ from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 from tests.support.repository.recipes import run_recipe
 from tests.support.sites.accounts import Accounts, AccountSerializer, routes, serve
+from tests.support.sites.versioned import version_in
 from tests.support.timing.crowds import Crowd
 
 pytestmark = pytest.mark.wide
@@ -49,7 +50,7 @@ def stored(pk):
 def test_an_object_has_a_tag_and_a_list_has_none(api, account):
     send = api()
     assert send("get", account.pk)["ETag"].startswith('"1-')
-    assert send("post")["ETag"] == '"1"'
+    assert version_in(send("post")) == 1
     assert "ETag" not in send("get")
 
 
@@ -72,7 +73,7 @@ def test_by_default_the_retry_of_a_change_with_a_key_is_replayed_despite_its_old
 
 @pytest.mark.parametrize("headers", [{}, {"if_match": "*"}])
 def test_a_change_raises_the_version_once_whatever_its_body_says(api, account, headers):
-    assert api()("patch", account.pk, {"name": "new", "version": 1}, **headers)["ETag"] == '"2"'
+    assert version_in(api()("patch", account.pk, {"name": "new", "version": 1}, **headers)) == 2
     assert stored(account.pk) == ("new", 2)
 
 
@@ -119,7 +120,7 @@ def me(settings, mixins):
 def test_an_extra_action_sends_the_tag_that_its_change_needs(me, account):
     tag = me(account, "get")["ETag"]
     assert me(account, "patch").status_code == 428
-    assert me(account, "patch", if_match=tag)["ETag"] == '"2"'
+    assert version_in(me(account, "patch", if_match=tag)) == 2
     assert me(account, "patch", key="two", if_match=tag).status_code == 412
 
 
@@ -186,10 +187,11 @@ def test_one_of_twenty_writers_wins_and_its_keyed_retry_is_replayed(api, mixins,
     send = api(create_by_put=True)
     writers = [partial(send, "put", pk, {"name": str(each)}, key=f"key-{each}", **headers) for each in range(20)]
     with Crowd() as crowd:  # The fixture would skip SQLite.
-        statuses = [response.status_code for response in crowd.all_at_once(writers)]
+        responses = crowd.all_at_once(writers)
+    statuses = [response.status_code for response in responses]
     assert sorted(statuses) == [status] + [412] * 19
     winner = statuses.index(status)
     retry = writers[winner]()
-    expected = (status, f'"{version}"', "true") if IdempotencyMixin in mixins else (412, None, None)
+    expected = (status, responses[winner]["ETag"], "true") if IdempotencyMixin in mixins else (412, None, None)
     assert (retry.status_code, retry.get("ETag"), retry.get("Idempotent-Replayed")) == expected
     assert stored(pk) == (str(winner), version)

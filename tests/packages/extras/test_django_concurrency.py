@@ -10,7 +10,7 @@ from django.db import connection
 
 from django_idempotency.drf import IdempotencyMixin
 from tests.support.repository.recipes import run_recipe
-from tests.support.sites.versioned import action_that, assert_each_tag_passes_once, prepare_serving
+from tests.support.sites.versioned import action_that, assert_each_tag_passes_once, prepare_serving, version_in
 
 
 @pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])
@@ -26,7 +26,7 @@ def test_each_version_field_admits_a_current_write_and_refuses_a_stale_one(make_
         triggers.factory(connection).create(field)
     send = serve_model(model)
     created, order = send("post"), model.objects.get()
-    assert created["ETag"] == f'"{order.version}"'
+    assert version_in(created) == order.version
     assert_each_tag_passes_once(send, order)
     assert kind == "Integer" or order.version == 3
     assert send("delete", order.pk, if_match=f'"{order.version}"').status_code == 204
@@ -61,4 +61,4 @@ def test_an_action_raises_a_version_field_once(make_model, serve_model):
     path = f"{model.objects.create().pk}/ship"
     send = serve_model(model, ship=action_that())
     assert [send("post", path, key=key, if_match='"1"').status_code for key in "ab"] == [200, 412]
-    assert send("post", path)["ETag"] == '"3"'
+    assert version_in(send("post", path)) == 3

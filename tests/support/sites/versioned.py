@@ -52,6 +52,11 @@ def action_that(change=save, **options):
     return ship
 
 
+def version_in(response):
+    """Return the version that the tag of a response names."""
+    return int(response["ETag"].strip('"').split("-")[0])
+
+
 def assert_each_tag_passes_once(send, order):
     """Change the order twice, each time with the tag of the last response."""
     tag = send("get", order.pk)["ETag"]
@@ -60,7 +65,7 @@ def assert_each_tag_passes_once(send, order):
         assert (response.status_code, send("patch", order.pk, key="stale", if_match=tag).status_code) == (200, 412)
         order.refresh_from_db()
         tag = response["ETag"]
-        assert (order.name, tag, response.json()["version"]) == (name, f'"{order.version}"', order.version)
+        assert (order.name, version_in(response), response.json()["version"]) == (name, order.version, order.version)
 
 
 def stored(model):

@@ -1,0 +1,93 @@
+"""Make a digest of a row, by which a tag goes stale even if a change leaves the version as it is."""
+
+# ruff: noqa: SLF001 - Django documents these attributes of models.
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+from django.core.exceptions import ValidationError
+from django.db import connections
+from django.db.models import ExpressionWrapper, F, Field, Model, QuerySet
+from django.utils.crypto import salted_hmac
+
+from ..internals.django.db import cannot_commit
+
+logger = logging.getLogger("django_idempotency")
+
+OF_NO_ROW = "0" * 16
+"""A tag with this digest is stale from the start."""
+
+
+def digest_locked_row(instance: Model, version_field: Field[Any, Any], alias: str) -> str:
+    """Return the digest of the row as it is now. Only a locking read sees past the snapshot of MySQL."""
+    no_key = connections[alias].features.has_select_for_no_key_update
+    rows = _select_row(instance, alias).select_for_update(no_key=no_key)
+    values = rows.values_list(*_select_columns(instance, version_field).values()).first()
+    return OF_NO_ROW if values is None else _digest(values)
+
+
+def digest_shown_row(instance: Model, version_field: Field[Any, Any], as_loaded: Mapping[str, str]) -> str:
+    """Return the digest of the row, unless it holds something that the instance does not show.
+
+    A webhook may have changed the row since it was loaded, and the tag must not vouch for what its client has not seen.
+
+    :param as_loaded: from ``describe_values``. What the view has changed only for its response is no difference.
+    """
+    alias = instance._state.db
+    if alias is None or (connections[alias].in_atomic_block and cannot_commit(connections[alias])):
+        return OF_NO_ROW
+    columns = _select_columns(instance, version_field)
+    stored = _select_row(instance, alias).annotate(**columns).first()
+    if stored is None:
+        return OF_NO_ROW
+    for field in _find_loaded_fields(instance):
+        value = getattr(stored, field.attname)
+        if field != version_field and repr(value) != as_loaded.get(field.attname) and _differs(instance, field, value):
+            logger.info("An ETag is sent stale, because the row has another value of %s than its instance.", field)
+            return OF_NO_ROW
+    return _digest([getattr(stored, name) for name in columns])
+
+
+def describe_values(instance: Model) -> dict[str, str]:
+    return {field.attname: repr(getattr(instance, field.attname)) for field in _find_loaded_fields(instance)}
+
+
+def _find_loaded_fields(instance: Model) -> list[Field[Any, Any]]:
+    deferred = instance.get_deferred_fields()
+    return [field for field in _find_stored_fields(instance) if field.attname not in deferred]
+
+
+def _find_stored_fields(instance: Model) -> list[Field[Any, Any]]:
+    """A generated field follows from the others, and from the version, which may still rise."""
+    return [field for field in instance._meta.concrete_fields if not field.generated]
+
+
+def _differs(instance: Model, field: Field[Any, Any], stored: object) -> bool:
+    shown = getattr(instance, field.attname)
+    if hasattr(shown, "resolve_expression") or repr(shown) == repr(stored):  # NaN is not equal to itself.
+        return False
+    if stored is not None and type(stored).__eq__ is object.__eq__:
+        return False  # No two objects of such a custom field are equal.
+    try:
+        # A view may have saved a text to a field of dates. The comparison of arrays is no bool.
+        return (shown == stored) is not True and (field.to_python(shown) == stored) is not True
+    except (ValidationError, TypeError, ValueError):
+        return True
+
+
+def _select_row(instance: Model, alias: str) -> QuerySet[Model]:
+    return instance._meta.model._base_manager.using(alias).filter(pk=instance.pk).order_by("pk")
+
+
+def _select_columns(instance: Model, version_field: Field[Any, Any]) -> dict[str, ExpressionWrapper[Any]]:
+    """The plain ``Field`` converts nothing. The object of a custom field may have another text in each process."""
+    fields = [field for field in _find_stored_fields(instance) if field != version_field]
+    return {f"idempotency_raw_{field.attname}": ExpressionWrapper(F(field.attname), Field()) for field in fields}
+
+
+def _digest(values: Any) -> str:
+    text = repr([bytes(value) if isinstance(value, memoryview) else value for value in values])
+    # The secret keeps clients from guessing a column that the body does not show.
+    return salted_hmac("django_idempotency.etag.row", text, algorithm="sha256").hexdigest()[: len(OF_NO_ROW)]
