@@ -21,7 +21,7 @@ from django.utils.functional import LazyObject
 from ..core.policy import ResolvedPolicy
 from ..core.senders import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Sender
 from ..keys import name_in_meta
-from ..scopes import by_user, name_lasting_credential
+from ..scopes import by_credential, by_user, name_lasting_credential
 
 _TENANTS = (
     "TENANT", "ORG", "ORGANIZATION", "ORGANISATION", "WORKSPACE", "ACCOUNT", "COMPANY", "TEAM", "PROJECT", "SHOP",
@@ -48,8 +48,9 @@ def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy)
     """
     meta = request.META
     headers = [f"{name}: {meta[name]}" for name in sorted(_TENANT_HEADERS.intersection(meta)) if meta[name]]
-    # With this scope, a project says that all credentials of a user are one caller.
-    credential = "" if policy.scope is by_user else name_lasting_credential(view_request) or _hash_api_key(meta)
+    # With these scopes, a project has said which credentials are one caller.
+    is_decided = policy.scope is by_user or policy.scope is by_credential
+    credential = "" if is_decided else name_lasting_credential(view_request) or _hash_api_key(meta)
     return (
         (HOST, _read_host(meta)),
         (TENANT, _name_tenant(request, view_request)),
