@@ -3,34 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import IO
 
 from ...monitoring.accounting import lower_uuid
 from .columns import STRIPE_HEADING, Layout, find_headings, get_cell, is_balance_report
 from .files import Rows, UnreadableExport, read_rows
+from .formats import SESSION_HEADING, STRIPE, UNKNOWN, Kind, RowReader, find_format
+
+_Payment = tuple[int, list[str], Kind]
+"""A line, its row, and what that says."""
 
 _TOTAL = re.compile(r"(grand )?totals?:?|sum:?", re.IGNORECASE)
 
-_FAILED = frozenset({"failed"})
-"""Every other status counts as a charge, so that an unknown one cannot hide a double charge."""
-
-_FAILED_AT_STRIPE = _FAILED | {
-    "blocked",
-    "canceled",
-    "incomplete",
-    "requires_action",
-    "requires_confirmation",
-    "requires_payment_method",
-}
-"""At another processor, a canceled payment may have been charged first."""
-
-_SESSION_HEADING = "Checkout Session ID"
-
-_DEFAULT_HEADINGS = ("id", "Created date (UTC)", "Amount Refunded")
-"""Together they identify Stripe's default export of payments, which has neither keys nor sessions."""
-
-_ORIGIN_HEADINGS = (STRIPE_HEADING, _SESSION_HEADING, "Invoice ID")
+_ORIGIN_HEADINGS = (STRIPE_HEADING, SESSION_HEADING, "Invoice ID")
 """The columns of Stripe's export that say what has made a payment: an operation, Checkout or a subscription."""
 
 
@@ -40,6 +27,8 @@ class Charges:
 
     column: int
     from_balance_report: bool
+    has_unknown_statuses: bool
+    """It has a column of statuses, but the processor, and so their meaning, is not known."""
     values: list[str] = field(default_factory=list)
     failed: set[str] = field(default_factory=set)
     """The values that have only failed rows."""
@@ -49,20 +38,28 @@ class Charges:
     lines_without_value: list[int] = field(default_factory=list)
     skipped_lines: list[int] = field(default_factory=list)
     failed_rows: int = 0
+    rows_without_payment: int = 0
     rows_of_other_origin: int = 0
 
 
 def read_charges(file: IO[str], layout: Layout) -> Charges:
-    charges = Charges(column=layout.index + 1, from_balance_report=is_balance_report(layout.header))
-    statuses = _Statuses(layout)
+    reader = RowReader(layout)
+    charges = Charges(
+        column=layout.index + 1,
+        from_balance_report=is_balance_report(layout.header),
+        has_unknown_statuses=reader.format is UNKNOWN and reader.status_column is not None,
+    )
+    deciding_lines = _find_deciding_lines(file, layout, reader)
     origin_columns = _find_origin_columns(layout)
     spellings: dict[str, str] = {}
     first_lines: dict[str, int] = {}
-    for line, row in _read_data(file, layout, charges.skipped_lines):
+    for line, row, kind in _read_payments(file, layout, reader, charges):
+        if reader.read_payment(row) and line not in deciding_lines:
+            continue
         value = get_cell(row, layout.index)
         if value:
             value = spellings.setdefault(lower_uuid(value), value)
-        if statuses.has_failed(row):
+        if kind is Kind.FAILED:
             charges.failed_rows += 1
         elif not value and any(get_cell(row, index) for index in origin_columns):
             charges.rows_of_other_origin += 1
@@ -72,7 +69,7 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
             charges.repeated.setdefault(value, [first_lines[value]]).append(line)
         else:
             first_lines[value] = line
-            if statuses.read(row) == "refunded":
+            if kind is Kind.REFUNDED:
                 charges.refunded.add(value)
     if not (spellings or charges.lines_without_value or charges.failed_rows or charges.rows_of_other_origin):
         raise UnreadableExport("is empty below its header. Export it again.")
@@ -81,10 +78,36 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
     return charges
 
 
-def _is_from_stripe(header: list[str]) -> bool:
-    if all(find_headings(header, heading) for heading in _DEFAULT_HEADINGS):
-        return True
-    return bool(find_headings(header, STRIPE_HEADING) or find_headings(header, _SESSION_HEADING))
+def _read_payments(file: IO[str], layout: Layout, reader: RowReader, charges: Charges) -> Iterator[_Payment]:
+    """Yield the rows that are payments. Count the others in ``charges``."""
+    # An export without payments is one of refunds or payouts, which are compared in their place.
+    has_payments = any(reader.read_kind(row) is not Kind.NO_PAYMENT for _, row in _read_data(file, layout, []))
+    for line, row in _read_data(file, layout, charges.skipped_lines):
+        kind = reader.read_kind(row)
+        if kind is not Kind.NO_PAYMENT:
+            yield line, row, kind
+        elif has_payments:
+            charges.rows_without_payment += 1
+        else:
+            yield line, row, reader.read_status(row)
+
+
+def _find_deciding_lines(file: IO[str], layout: Layout, reader: RowReader) -> set[int]:
+    """Return, for each payment with an id, the line that says how it has ended. The rows may be in any order."""
+    if not reader.format.payment_heading:
+        return set()
+    deciding: dict[tuple[str, str], tuple[Kind, int]] = {}
+    for line, row in _read_data(file, layout, []):
+        payment = reader.read_payment(row), lower_uuid(get_cell(row, layout.index))
+        kind = reader.read_kind(row)
+        if payment not in deciding or kind.value > deciding[payment][0].value:
+            deciding[payment] = kind, line
+    if {kind for kind, _ in deciding.values()} == {Kind.RECEIVED}:
+        raise UnreadableExport(
+            "says only that payments were received, and not which were refused. From Adyen, export the payment "
+            "accounting report."
+        )
+    return {line for _, line in deciding.values()}
 
 
 def _find_origin_columns(layout: Layout) -> list[int]:
@@ -92,33 +115,9 @@ def _find_origin_columns(layout: Layout) -> list[int]:
     indexes = []
     for heading in _ORIGIN_HEADINGS:
         indexes += find_headings(layout.header, heading)
-    if _is_from_stripe(layout.header) and layout.index in indexes:
+    if find_format(layout.header) is STRIPE and layout.index in indexes:
         return indexes
     return []
-
-
-class _Statuses:
-    """Reads the column "Status", if the header has exactly one."""
-
-    def __init__(self, layout: Layout) -> None:
-        header = layout.header
-        self._indexes = find_headings(header, "status")
-        self._width = len(header)
-        self._failed = _FAILED
-        if _is_from_stripe(header):
-            self._failed = _FAILED_AT_STRIPE
-        if layout.index in find_headings(header, _SESSION_HEADING):  # A shop books a session only for money it keeps.
-            self._failed |= {"pending", "processing", "refunded"}
-
-    def has_failed(self, row: list[str]) -> bool:
-        return self.read(row) in self._failed
-
-    def read(self, row: list[str]) -> str | None:
-        if len(self._indexes) != 1:
-            return None
-        if any(row[self._width :]):  # A separator without quotes has moved the cells.
-            return None
-        return get_cell(row, self._indexes[0]).casefold()
 
 
 def _read_data(file: IO[str], layout: Layout, skipped_lines: list[int]) -> Rows:

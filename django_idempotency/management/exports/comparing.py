@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Collection
+from itertools import chain
 from typing import Any
 
 from django.apps import apps
@@ -59,6 +60,7 @@ def _compare(
 ) -> tuple[list[reports.DatabaseReport], Findings]:
     """Return the databases that were searched, and what was found."""
     left = dict.fromkeys(charges.values, _UNKNOWN)
+    booked: set[str] = set()
     failed_later: list[str] = []
     searched: set[Field[Any, Any]] = set()
 
@@ -66,8 +68,7 @@ def _compare(
         for field in _fields_on(report.database, fields):
             searched.add(field)
             charged = (value for value in left if value not in charges.failed)
-            for reference in accounting.find_references(report.database, charged, field):
-                del left[reference]
+            booked.update(accounting.find_references(report.database, charged, field))
         for key, status in accounting.find_records(report.database, left, steps):
             cause = _compare_outcomes(status, is_unpaid=key in charges.failed or key in charges.refunded)
             if cause:
@@ -82,8 +83,9 @@ def _compare(
     missed = [str(field) for field in fields if field not in searched]
     if missed:
         raise CommandError(f"Not compared, because they are on another database: {', '.join(missed)}.")
-    for value in charges.failed:
-        if left.get(value) == _UNKNOWN:  # Nothing was charged, so nothing had to be booked.
+    # A failed payment needs no booking. A row counts only where no record disagrees: a declined order has a row too.
+    for value in chain(charges.failed, booked):
+        if left.get(value) == _UNKNOWN:
             del left[value]
     return compared, Findings(charges, left, failed_later, limit)
 

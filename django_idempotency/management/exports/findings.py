@@ -13,6 +13,10 @@ from .columns import BALANCE_REPORT
 
 _DOUBLE_CHARGE = "possible double charge"
 _NO_VALUE = "no key or reference"
+_UNKNOWN_STATUSES = (
+    "The format of this export is not known, so every status but Failed has counted as a charge. If a payment has a "
+    "row for each event, or other statuses mean unpaid, remove those rows and compare again."
+)
 
 
 @dataclass(frozen=True)
@@ -46,6 +50,7 @@ class Findings:
             "repeated": {value: lines for value, lines in charges.repeated.items() if value in shown},
             "rows_without_key": len(charges.lines_without_value),
             "failed_rows": charges.failed_rows,
+            "rows_without_payment": charges.rows_without_payment,
             "failed_later": self.failed_later[: self.limit],
             "rows_of_other_origin": charges.rows_of_other_origin,
             "column": charges.column,
@@ -64,6 +69,10 @@ class Findings:
             yield f"  {self._name_lines(charges.lines_without_value)}: {_NO_VALUE}"
         if charges.failed_rows:
             yield f"Not counted as charges: {number_of(charges.failed_rows, 'failed row')}."
+        if charges.rows_without_payment:
+            yield f"Not compared: {number_of(charges.rows_without_payment, 'row')} of refunds, fees or the like."
+        if charges.repeated and charges.has_unknown_statuses:
+            yield _UNKNOWN_STATUSES
         if self.failed_later:
             yield f"Accepted here, but not paid: {number_of(len(self.failed_later), 'payment')}."
             for key in self.failed_later[: self.limit]:

@@ -289,6 +289,16 @@ def test_a_failed_row_agrees_with_a_decline_and_is_only_printed_beside_a_success
     assert unaccounted([paid_later], BY_KEY) == {declined: "sealed with 402"}
 
 
+def test_a_row_does_not_excuse_a_charge_whose_record_disagrees(control, unaccounted, paid):
+    CardPayer(card="declined").pay()
+    control.plan(Fault.ERROR_AFTER_EFFECT)
+    CardPayer().pay()
+    declined, held = (each.key for each in control.requests()[-2:])
+    Group.objects.bulk_create(Group(name=name) for name in (declined, held, LOST))
+    left = unaccounted([paid, declined, held, LOST], BY_KEY, BY_NAME)
+    assert left == {declined: "sealed with 402", held: "in flight"}
+
+
 def test_the_limit_holds_for_each_kind_of_finding(reconcile, unaccounted):
     listed = [*(f"lost {number}" for number in range(30)), LOST, LOST]
     text = "\n".join(listed)
