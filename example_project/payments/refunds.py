@@ -41,7 +41,7 @@ def refund_order(op: Op, *, order: str, charge: str, total: int | None = None) -
         return op.finish(lambda: None, status=409)
 
     def send(key: str) -> gateway.Document:
-        amount = OrderRefund.objects.get(payment__order=order, attempt=attempt).amount
+        amount = OrderRefund.objects.get(payment__order__pk=order, attempt=attempt).amount
         return gateway.refund(charge, amount, key=key, timeout=op.call_timeout)
 
     try:

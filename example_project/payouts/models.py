@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import uuid
+from typing import Any
 
 from django.db import models
-from django.db.models import Case, OuterRef, Subquery, Value, When
+from django.db.models import Case, OuterRef, QuerySet, Subquery, Value, When
 from django.db.models.functions import Coalesce
 from django.utils import timezone
 
@@ -24,8 +25,8 @@ class Run(models.Model):
         return self.name
 
 
-class PayoutQuerySet(models.QuerySet["Payout"]):
-    def with_status(self) -> PayoutQuerySet:
+class PayoutQuerySet(QuerySet["Payout"]):
+    def with_status(self) -> QuerySet[Any]:
         """Annotate ``status``, and the ``attempt``, ``reference`` and ``queued_at`` of the latest attempt."""
         latest = Attempt.objects.filter(payout=OuterRef("pk")).order_by("-number")[:1]
         unpaid = Case(When(reference="", then=Value("waiting")), default=Value("failed"))

@@ -33,7 +33,7 @@ def begin(payout: UUID | str, attempt: int, reference: str) -> dict[str, Any] | 
 def settle(payout: UUID | str, reference: str, status: str) -> None:
     """Save the status that the bank reports. It is safe to call this twice."""
     locked = lock_if_open(payout)
-    own = Payment.objects.filter(payout=payout, reference=reference)
+    own = Payment.objects.filter(payout__pk=payout, reference=reference)
     if status == "failed":
         own.filter(status="paying").delete()
         return

@@ -1,12 +1,14 @@
 """Gives each order that is not open its ``Payment``. Stop all workers first, because they write the old columns."""
 
+from typing import Any
+
 from django.db import migrations
 from django.utils import timezone
 
 KNOWN_STATUSES = ("open", "paying", "paid", "refunding", "refunded")
 
 
-def add_payments(apps, schema_editor):
+def add_payments(apps: Any, schema_editor: Any) -> None:
     using = schema_editor.connection.alias
     orders = apps.get_model("payments", "Order").objects.using(using)
     payments = apps.get_model("payments", "Payment").objects.using(using)
@@ -22,7 +24,7 @@ def add_payments(apps, schema_editor):
             payment.refunds.create(status=order.status, attempt=order.attempt, **began)
 
 
-def restore_statuses(apps, schema_editor):
+def restore_statuses(apps: Any, schema_editor: Any) -> None:
     using = schema_editor.connection.alias
     orders = apps.get_model("payments", "Order").objects.using(using)
     payments = apps.get_model("payments", "Payment").objects.using(using)

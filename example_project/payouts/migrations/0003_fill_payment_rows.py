@@ -1,11 +1,13 @@
 """Gives each payout its latest ``Attempt``, and its ``Payment`` if it is paid or being paid. Stop all workers first."""
 
+from typing import Any
+
 from django.db import migrations
 
 KNOWN_STATUSES = ("waiting", "sending", "paid", "failed")
 
 
-def add_payments(apps, schema_editor):
+def add_payments(apps: Any, schema_editor: Any) -> None:
     using = schema_editor.connection.alias
     payouts = apps.get_model("payouts", "Payout").objects.using(using)
     payments = apps.get_model("payouts", "Payment").objects.using(using)
@@ -21,7 +23,7 @@ def add_payments(apps, schema_editor):
             payments.create(payout=payout, amount=payout.amount, status=status, reference=payout.reference)
 
 
-def restore_statuses(apps, schema_editor):
+def restore_statuses(apps: Any, schema_editor: Any) -> None:
     using = schema_editor.connection.alias
     payouts = apps.get_model("payouts", "Payout").objects.using(using)
     attempts = apps.get_model("payouts", "Attempt").objects.using(using)

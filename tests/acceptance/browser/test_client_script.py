@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from django.contrib.auth.models import Group, User
 
-from example_project.payments.models import Order
+from example_project.payments.models import Order, Payment
 from tests.support.processes.browser import browsing, find_program
 from tests.support.processes.servers import served
 
@@ -94,14 +94,15 @@ def press_pay(browser, *tokens, **cookies):
     paying = """
         const [tokens, done] = arguments;
         const read = (sent) => sent.then(({ status }) => status, (error) => error.response?.status ?? `${error}`);
-        import("/pay.js").then(({ pay }) => Promise.all(tokens.map((token) => read(pay("/pay/", token))))).then(done);
+        import("/pay.js").then(({ pay }) => Promise.all(tokens.map((token) => read(pay("/pay/", token, 500)))))
+          .then(done);
     """
     return sorted(browser.driver.execute_async_script(paying, tokens)), Group.objects.count()
 
 
 def fail_at_3d_secure():
     """Reopen the order, as the webhook does once the payment can no longer succeed."""
-    assert Order.objects.filter(status="paying").update(status="open")
+    assert Payment.objects.filter(status="paying").delete()[0]
 
 
 @pytest.mark.parametrize("status", [202, 201])
@@ -132,7 +133,7 @@ def test_send_pays_with_another_card_once_the_server_has_changed_the_version(bro
     sending = """
         const [token, version, done] = arguments;
         import("/send.js")
-          .then(({ send }) => send("/pay/", { token }, "order 7", version))
+          .then(({ send }) => send("/pay/", { card: token, amount: 500 }, "order 7", version))
           .then(({ status }) => done(status), (error) => done(error.response?.status ?? `${error}`));
     """
 

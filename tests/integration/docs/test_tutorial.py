@@ -24,7 +24,7 @@ from django.test import TestCase
 from django_idempotency.testing import RetrySafety
 
 from . import operations, processor
-from .models import Order
+from .models import Order, Payment
 
 send = processor.charge
 
@@ -36,8 +36,8 @@ class PaymentTests(TestCase):
     def check(self, charge, **how):
         with mock.patch.object(processor, "charge", charge):
             return RetrySafety().check(
-                f"/api/orders/{self.order.pk}/pay/", {"card": "tok_good"}, user=self.order.owner,
-                effects=Order.objects.filter(status="paid").count, at_once=1, **how,
+                f"/api/orders/{self.order.pk}/pay/", {"card": "tok_good", "amount": 1}, user=self.order.owner,
+                effects=Payment.objects.filter(status="paid").count, at_once=1, **how,
             )
 
     def test_the_payment_passes(self):
@@ -46,15 +46,13 @@ class PaymentTests(TestCase):
         self.assertNotIn("a sweeper that finishes the operation", str(report))
 
     def test_an_old_attempt_does_not_reopen_the_order(self):
-        operations.begin(self.order.pk, "new")
+        operations.begin(self.order.pk, "new", 1)
         operations.reopen(self.order.pk, "old")
-        self.assertEqual(Order.objects.get().status, "paying")
+        self.assertEqual(Payment.objects.get().status, "paying")
 
-    def test_a_late_charge_is_logged_and_leaves_a_canceled_order_canceled(self):
-        Order.objects.update(status="canceled")
+    def test_a_charge_without_its_payment_is_logged(self):
         with self.assertLogs("payments.operations", "ERROR"):
-            operations.book(self.order.pk, "ch_1")
-        self.assertEqual(Order.objects.get().status, "canceled")
+            operations.book(self.order.pk, "deleted", "ch_1")
 
     def test_the_order_of_another_user_is_not_found(self):
         self.client.force_login(User.objects.create(username="bob"))

@@ -59,7 +59,7 @@ def pay_order(account, control):
 
 def pay_by_form(account, control):
     order = OrderFactory(owner=account.owner)
-    fields = {"card": "good", "amount": order.amount}
+    fields = {"card": "good", "amount": order.amount, "_idempotency_key": str(order.pk)}
     return f"/orders/{order.pk}/pay/", {
         "data": fields,
         "format": "multipart",

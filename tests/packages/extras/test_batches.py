@@ -1,4 +1,4 @@
-"""The guide "Pay many payees", as it is printed. PAYEES=3000 and ``-s`` measure a large run."""
+"""The example's payout run. PAYEES=3000 and ``-s`` measure a large run."""
 
 import os
 import time
@@ -13,9 +13,11 @@ from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import NotExecuted
 from django_idempotency.outbox import staging
 from django_idempotency.testing import recover_operations
-from example_project.payouts.models import Payee, Payout, Run
+from example_project.payouts import jobs, tasks
+from example_project.payouts.models import Attempt, Payee, Payment, Payout, Run
 
 from .paying.batches import RUN, payout_run
+from .paying.shop import add_in_the_admin
 from .paying.visit import log_in
 
 pytestmark = pytest.mark.full
@@ -23,7 +25,7 @@ pytestmark = pytest.mark.full
 
 class Desk:
     def __init__(self, project):
-        self.app, self.bank = payout_run(project).app, project.processor
+        self.bank = payout_run(project).bank.server
         self.browser = log_in("accountant", is_staff=True)
 
     def post(self, url, body=None, key=None):
@@ -70,9 +72,9 @@ def test_a_run_that_is_submitted_under_a_new_key_pays_nobody_again(desk):
 def test_a_task_that_comes_again_after_its_key_has_expired_sends_nothing(desk):
     desk.submit(add_payees("ann", "declined"))
     IdempotencyKey.objects.all().delete()
-    Payout.objects.filter(status="failed").update(status="waiting", attempt=2)
+    Attempt.objects.create(payout=Payout.objects.get(payment=None), number=2)
     for payout in Payout.objects.all():
-        desk.app.operations.pay_out.delay(payout=str(payout.pk), attempt=1).get()
+        tasks.pay_out.delay(payout=str(payout.pk), attempt=1).get()
     assert len(desk.bank.keys_sent) == 2
     assert desk.read_statuses() == ["paid", "waiting"]
 
@@ -81,7 +83,7 @@ def test_a_lost_answer_holds_up_no_other_payout_and_is_not_tried_again(desk):
     desk.bank.faults = ["lost answer"]
     desk.submit(add_payees("ann", "bo"))
     desk.retry()
-    assert sorted(desk.read_statuses()) == ["paid", "sending"]
+    assert sorted(desk.read_statuses()) == ["paid", "paying"]
     recover_operations()
     assert desk.read_statuses() == ["paid", "paid"]
     assert desk.list_paid_accounts() == ["ann", "bo"]
@@ -92,7 +94,7 @@ def test_a_payout_fails_only_after_twelve_hours_of_429(desk):
     desk.submit(add_payees("ann"))
     with pytest.raises(NotExecuted):
         recover_operations(after=timedelta(hours=11))
-    assert desk.read_statuses() == ["sending"]
+    assert desk.read_statuses() == ["paying"]
     recover_operations(after=timedelta(hours=2))
     assert desk.read_statuses() == ["failed"]
 
@@ -100,34 +102,54 @@ def test_a_payout_fails_only_after_twelve_hours_of_429(desk):
 @pytest.mark.parametrize("status", ["paid", "failed"])
 def test_staff_see_a_pending_transfer_until_the_job_settles_it(desk, status):
     desk.submit(add_payees("slow"))
-    desk.app.jobs.settle_payouts()
-    assert desk.app.jobs.find_unsettled_payouts(timedelta(0)).get().status == "sending"
-    assert not desk.app.jobs.find_unsettled_payouts().exists()
+    jobs.settle_payouts()
+    assert jobs.find_unsettled_payouts(timedelta(0)).get().status == "paying"
+    assert not jobs.find_unsettled_payouts().exists()
     desk.bank.payments[0]["status"] = status
-    desk.app.jobs.settle_payouts()
+    jobs.settle_payouts()
     assert desk.read_statuses() == [status]
 
 
-@pytest.mark.parametrize(("account", "errors"), [("ann", 1), ("slow", 1), ("declined", 0)])
-def test_a_transfer_that_can_move_money_is_logged_if_staff_have_failed_its_payout(desk, caplog, account, errors):
+@pytest.mark.parametrize(("account", "status"), [("ann", "paid"), ("slow", "paying"), ("declined", "failed")])
+def test_a_transfer_that_can_move_money_is_logged_and_restored_if_its_payment_was_deleted(
+    desk, caplog, account, status
+):
     desk.bank.faults = ["lost answer"]
     desk.submit(add_payees(account))
-    Payout.objects.update(status="failed")
+    Payment.objects.all().delete()
     recover_operations()
-    assert (desk.read_statuses(), caplog.text.count("was changed during its transfer")) == (["failed"], errors)
+    assert (desk.read_statuses(), caplog.text.count("has no payment")) == ([status], status != "failed")
+
+
+def test_a_stale_save_does_not_let_a_retry_pay_again(desk):
+    desk.submit(add_payees("declined"))
+    stale = Payout.objects.get()
+    Payee.objects.update(account="ann")
+    desk.retry()
+    stale.save()
+    IdempotencyKey.objects.all().delete()
+    desk.bank.by_key.clear()
+    desk.retry()
+    assert (desk.read_statuses(), desk.list_paid_accounts()) == (["paid"], ["ann"])
+
+
+def test_staff_cannot_book_a_payout_whose_transfer_is_pending(desk):
+    desk.submit(add_payees("slow"))
+    assert not add_in_the_admin(Payment, payout=Payout.objects.get().pk)
+    assert desk.read_statuses() == ["paying"]
 
 
 def test_a_transfer_that_the_job_settles_before_the_sweeper_logs_no_change(desk, caplog):
     desk.bank.faults = ["lost answer"]
     desk.submit(add_payees("ann"))
-    desk.app.jobs.settle_payouts()
+    jobs.settle_payouts()
     recover_operations()
-    assert (desk.read_statuses(), caplog.text.count("was changed")) == (["paid"], 0)
+    assert (desk.read_statuses(), caplog.text.count("has no payment")) == (["paid"], 0)
 
 
-def test_a_retry_does_not_send_a_failed_payout_that_staff_have_marked_as_paid(desk):
+def test_a_retry_does_not_send_a_failed_payout_that_staff_have_booked(desk):
     desk.submit(add_payees("declined"))
-    assert Payout.objects.filter(status="failed").update(status="paid") == 1
+    assert add_in_the_admin(Payment, payout=Payout.objects.get().pk)
     desk.retry()
     assert (desk.read_statuses(), len(desk.bank.keys_sent)) == (["paid"], 1)
 
@@ -172,7 +194,7 @@ def test_a_run_queues_one_message_for_each_payee(desk, settings, monkeypatch):
     assert desk.read_statuses() == ["waiting"] * count
     began = time.monotonic()
     for message in messages:
-        desk.app.operations.pay_out.apply(kwargs=message.payload[1], task_id=message.headers["id"]).get()
+        tasks.pay_out.apply(kwargs=message.payload[1], task_id=message.headers["id"]).get()
     print(f"tasks: {time.monotonic() - began:.1f} s")
     began = time.monotonic()
     size = len(desk.browser.get(f"/runs/{RUN}/").content)

@@ -15,7 +15,8 @@ from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
-from example_project.payments.models import Order
+from example_project.payments import orders
+from example_project.payments.models import Order, Payment
 from tests.support.repository.recipes import find_recipe
 
 PAGE = """<!doctype html><title>Cart</title>
@@ -49,13 +50,13 @@ class Payments(Orders):
     """
 
     def post(self, request):
-        if not Order.objects.filter(status="open").update(status="paying", attempt=uuid4().hex):
+        if not orders.begin(Order.objects.get().pk, uuid4().hex, request.data["amount"]):
             return Response({"detail": "This order is paid, or is being paid."}, status=409)
-        token = request.data["token"]
+        token = request.data["card"]
         if token.startswith("waits for"):
             return Response({"status": "requires_action"}, status=int(token[-3:]))
         Group.objects.create(name=uuid4().hex)
-        Order.objects.update(status="paid")
+        Payment.objects.update(status="paid")
         return Response({"status": "paid"}, status=201)
 
 

@@ -1,25 +1,22 @@
-"""The payout run of the guide, and an accountant who submits it again and again."""
+"""The payout run of the example, and an accountant who submits it again and again."""
 
 from dataclasses import dataclass
 from datetime import timedelta
-from functools import partial
-from typing import Any
-from unittest.mock import patch
 from uuid import uuid4
 
-from celery import current_app
 from django.db.models import F
 from django.http import HttpResponse
 from django.urls import include
 
+from django_idempotency import IdempotencyError
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.outbox.sending import send_due
-from example_project.payouts import models
-from example_project.payouts.models import Payee, Payout
+from example_project.payouts import jobs, operations
+from example_project.payouts.models import Attempt, Payee, Payment, Payout
 
-from .processors import Processor
-from .shop import Shop
-from .storefront import run_task
+from .back_office import Reopened
+from .banks import Processor
+from .shop import Shop, add_in_the_admin
 from .visit import CannotTryAgain, LeftOpen, MovedTwice, Visit, log_in
 
 GUIDE = "docs/how-to/batches.md"
@@ -27,6 +24,13 @@ RUN = "royalties-2027-01"
 AMOUNTS = (1000, 2000, 3000)
 """One for each payee, so that the bank's ledger shows who was paid."""
 ACCOUNTS = ("good", "good", "declined", "slow")
+
+
+def run_task(**arguments):
+    try:
+        return HttpResponse(status=operations.pay_out(**arguments).status)
+    except IdempotencyError as error:
+        return HttpResponse(status=error.status)
 
 
 class Accountant(Visit):
@@ -48,9 +52,21 @@ class Accountant(Visit):
         }
 
     def check_ledger(self):
-        amounts = self.bank.list_amounts() + [transfer["amount"] for transfer in self.bank.list_open()]
+        amounts = self.list_amounts() + [transfer["amount"] for transfer in self.bank.list_open()]
         if len(amounts) > len(set(amounts)):
             raise MovedTwice(amounts)
+        if Payout.objects.with_status().filter(amount__in=self.transfers).exclude(status="paid"):
+            raise Reopened(self.transfers)
+
+    def begin_a_debit(self):
+        Payee.objects.update(account="slow")
+        self.reload()
+
+    def book_transfer(self):
+        """Staff pay one payee by hand, if the admin accepts its payment."""
+        payout = Payout.objects.filter(payee=self.back_office.random.choice(self.order)).first()
+        if payout and add_in_the_admin(Payment, payout=payout.pk):
+            self.transfers.append(payout.amount)
 
     def check_the_end(self):
         """Once all is quiet, the run agrees with the bank. With good accounts, everybody is paid."""
@@ -61,28 +77,20 @@ class Accountant(Visit):
         self.press(str(uuid4()), "create")
         self.press(str(uuid4()), "retry")
         self.calm_down()
-        if self.list_paid_amounts() != list(AMOUNTS):
-            raise CannotTryAgain(self.bank.list_amounts())
+        if sorted(self.list_amounts()) != list(AMOUNTS):
+            raise CannotTryAgain(self.list_amounts())
+        self.compare_with_the_bank()
+        self.back_office.save_stale_rows()
+        self.press(str(uuid4()), "retry")
+        self.calm_down()
         self.compare_with_the_bank()
 
-    def list_paid_amounts(self):
-        """Return what the bank or staff have paid. If both have, staff must have heard of it."""
-        amounts = self.bank.list_amounts()
-        marked = self.back_office.marked
-        if marked and marked.amount in amounts:
-            self.back_office.check_that_staff_were_told()
-        elif marked:
-            amounts.append(marked.amount)
-        return sorted(amounts)
-
     def compare_with_the_bank(self):
-        self.back_office.check_the_mark()
         payouts = self.browser.get(f"/runs/{RUN}/").json().get("payouts", [])
-        if any(each["status"] in ("waiting", "sending") for each in payouts):
+        if any(each["status"] in ("waiting", "paying") for each in payouts):
             raise LeftOpen(payouts)
-        assert [each["amount"] for each in payouts if each["status"] == "paid"] == self.list_paid_amounts()
-        unsettled = self.shop.app.jobs.find_unsettled_payouts(timedelta(0))
-        assert unsettled.count() == len(payouts) - len(self.list_paid_amounts())
+        assert [each["amount"] for each in payouts if each["status"] == "paid"] == sorted(self.list_amounts())
+        assert jobs.find_unsettled_payouts(timedelta(0)).count() == len(payouts) - len(self.list_amounts())
 
     def choose_view(self):
         return self.random.choice(["create", "retry", "retry"]) if Payout.objects.exists() else "create"
@@ -120,9 +128,8 @@ class Accountant(Visit):
         payout = Payout.objects.filter(payee=self.random.choice(self.order)).first()
         if payout is None:
             return HttpResponse
-        attempt = self.random.randint(1, payout.attempt)
-        function = type(self.shop.app.operations.pay_out).run
-        return lambda: run_task(function, payout=str(payout.pk), attempt=attempt)
+        attempt = self.random.randint(1, Attempt.objects.filter(payout=payout).count())
+        return lambda: run_task(payout=str(payout.pk), attempt=attempt)
 
     def deliver_again(self):
         self.see(self.choose_delivery()())
@@ -142,18 +149,14 @@ class Accountant(Visit):
 class PayoutDesk(Shop):
     """Its "order" is the list of payees. Tasks are eager, so a request that is killed may be in one of them."""
 
-    app: Any = None
-    warning_of_stale_saves: tuple = (GUIDE, "Do not call `save()` on an existing payout")
-    warning_of_marks: tuple = (GUIDE, 'Pay by hand only a payout that is "failed".')
-
     def receive(self, seed):
         return Accountant(self, seed)
 
     def place_order(self, owner):
         return [Payee.objects.create(account="good") for _ in AMOUNTS]
 
-    def select_payables(self, payees):
-        return Payout.objects.filter(status="failed").order_by("amount")
+    def list_rows(self, payees):
+        return list(Payout.objects.all())
 
     def press(self, browser, payees, key, view):
         if view == "retry":
@@ -166,7 +169,7 @@ class PayoutDesk(Shop):
     def run_jobs(self):
         StagedTask.objects.update(due_at=F("due_at") - timedelta(hours=1))
         send_due("default")
-        self.app.jobs.settle_payouts()
+        jobs.settle_payouts()
 
     def let_time_pass(self, duration):
         if duration > timedelta(days=1):  # the example's retention
@@ -174,20 +177,11 @@ class PayoutDesk(Shop):
 
 
 def payout_run(project):
-    bank = project.processor
-    pay = bank.pay  # It knows a payee's account as a token.
-    project.monkeypatch.setattr(bank, "pay", lambda key, asked: pay(key, {**asked, "token": asked["account"]}))
-    project.settings.BANK_URL, project.settings.BANK_KEY = f"http://{bank.address}", "secret"
-    current_app.tasks.pop("shop.operations.pay_out", None)  # Celery would keep the task of an earlier test.
-    project.add("models", models)
-    # Celery declares a shared task again in each app that a later test makes, and warns of two with one name.
-    with patch("celery.shared_task", partial(current_app.task, shared=False, lazy=False)):
-        for name in ("operations", "views", "urls", "jobs"):
-            project.paste(name, project.find_block(GUIDE, f"# shop/{name}.py"))
-    project.serve(include(project.app.urls), "")
-    return PayoutDesk(Processor(bank), app=project.app)
+    project.settings.BANK_URL = f"http://{project.processor.address}"
+    project.serve(include("example_project.payouts.urls"), "")
+    return PayoutDesk(Processor(project.processor))
 
 
 RECIPES = [payout_run]
 FAILING = []
-PLAYED = {(GUIDE, "shop.pay_out")}
+PLAYED = {(GUIDE, "payouts.pay_out")}
