@@ -1,4 +1,4 @@
-"""A customer types a card into the processor's frame, on the payment form of the guide: the order is paid once."""
+"""A customer types a card into the processor's frame, on the payment form of the example: the order is paid once."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from django.conf import settings
 from django.contrib.auth.models import User
 from django.test import Client
 
-from example_project.payments.models import Order
+from example_project.payments.models import Order, Payment
 from tests.support.processes.browser import browsing
 from tests.support.processes.servers import served
 from tests.support.timing.waiting import eventually
@@ -91,5 +91,5 @@ def test_whoever_clicks_on_pay_until_another_page_comes_is_charged_once(browser,
     type_code(browser, "123")
     click_until_another_page_comes(browser, "button")
     assert browser.path == f"/orders/{order.pk}/"
-    eventually(Order.objects.filter(status="paid").exists, "the order is paid")
+    eventually(Payment.objects.filter(status="paid").exists, "the order is paid")
     assert take_codes_sent_to_bank(browser) == ["123"]

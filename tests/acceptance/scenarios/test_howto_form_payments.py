@@ -1,46 +1,46 @@
-"""The payment and the refund of form-payments.md, as printed: each happens once, whatever somebody clicks."""
+"""The example's payment form and its refund in the admin: each happens once, whatever somebody clicks."""
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from threading import Event
-from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
-from django.contrib import admin
 from django.contrib.auth.models import Permission, User
-from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.test import Client
-from django.urls import path
+from django.urls import include, path
 from django.utils import timezone
 
 from django_idempotency.claims import claiming
 from django_idempotency.core.states import ClaimVersion
-from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Happened
 from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
-from example_project.payments.models import Order
+from example_project.payments import jobs, orders, refunds
+from example_project.payments.models import Order, OrderRefund, Payment
 from tests.support.payments.card_payments import let_time_pass, record
-from tests.support.sites.form_shop import Processor, run_in_shop
+from tests.support.sites.form_shop import Processor
 
 from .site import REPLAYED
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 @pytest.fixture(params=[False, True], ids=["autocommit", "ATOMIC_REQUESTS"])
-def processor(request, in_atomic_requests):
+def processor(request, in_atomic_requests, monkeypatch):
     in_atomic_requests(request.param)
-    return Processor()
+    processor = Processor()
+    processor.replace_gateway(monkeypatch.setattr)
+    return processor
 
 
 @pytest.fixture
 def order(site):
     site.client("ann")
+    site.urlpatterns.append(path("", include("example_project.urls")))
     return Order.objects.create(pk=UUID(int=1), owner=User.objects.get(), amount=42_00)
 
 
@@ -64,21 +64,18 @@ def on_another_connection(click):
 
 
 @pytest.fixture
-def pay(site, templates, no_operations, processor, order):
-    templates["pay.html"] = "{{ form.errors }}"
-    site.urlpatterns.append(path("orders/<uuid:pk>/pay/", run_in_shop("def pay(", processor).pay))
-
+def pay(site, processor, order):
     def pay(card, *, key="first page", user="ann"):
-        fields = {"card": card, "amount": 1} | ({"_idempotency_key": key} if key else {})
+        fields = {"card": card, "amount": 42_00} | ({"_idempotency_key": key} if key else {})
         return site.client(user).post(f"/orders/{order.pk}/pay/", fields)
 
     return pay
 
 
-@pytest.mark.parametrize(("card", "status"), [("visa", "paid"), ("wrong", "open")])
-def test_a_payment_form_that_is_sent_twice_asks_the_bank_once(pay, processor, order, card, status):
+@pytest.mark.parametrize(("card", "status", "query"), [("visa", "paid", ""), ("wrong", "open", "?declined")])
+def test_a_payment_form_that_is_sent_twice_asks_the_bank_once(pay, processor, order, card, status, query):
     first, second = pay(card), pay(card)
-    assert first["Location"] == second["Location"] == f"/orders/{order.pk}/"
+    assert first["Location"] == second["Location"] == f"/orders/{order.pk}/{query}"
     assert REPLAYED in second
     assert (processor.asked, read_status()) == ([(42_00, card)], status)
 
@@ -91,9 +88,10 @@ def test_a_new_token_pays_after_a_decline(pay, processor, key):
 
 
 def test_a_pending_payment_is_not_booked_and_keeps_another_card_out(pay, processor, order):
-    assert pay("slow")["Location"] == pay("visa", key="reloaded page")["Location"] == f"/orders/{order.pk}/"
+    assert pay("slow")["Location"] == f"/orders/{order.pk}/"
+    assert pay("visa", key="reloaded page")["Location"] == f"/orders/{order.pk}/?changed"
     (key,) = processor.executed
-    assert (read_status(), Order.objects.get().charge) == ("paying", f"ch_{key}")
+    assert (read_status(), Payment.objects.get().charge) == ("paying", f"ch_{key}")
 
 
 def test_a_fresh_form_asks_the_bank_again_about_a_saved_card(pay, processor):
@@ -108,7 +106,7 @@ def test_a_fresh_form_asks_the_bank_again_about_a_saved_card(pay, processor):
 def test_a_new_token_does_not_charge_an_order_again(pay, processor, order, key, fault, status):
     processor.faults = [fault]
     assert pay("visa").status_code == status
-    assert pay("amex", key=key)["Location"] == f"/orders/{order.pk}/"
+    assert pay("amex", key=key)["Location"] == f"/orders/{order.pk}/?changed"
     recover_operations()
     assert (processor.ledger, read_status()) == ([(42_00, "visa")], "paid")
 
@@ -116,7 +114,7 @@ def test_a_new_token_does_not_charge_an_order_again(pay, processor, order, key, 
 def test_a_second_click_with_a_new_token_does_not_charge_while_the_bank_works(pay, processor, order):
     second = []
     processor.faults = [lambda: second.append(on_another_connection(lambda: pay("amex")))]
-    assert pay("visa")["Location"] == second[0]["Location"] == f"/orders/{order.pk}/"
+    assert pay("visa")["Location"] + "?changed" == second[0]["Location"]
     assert processor.asked == [(42_00, "visa")]
 
 
@@ -156,141 +154,133 @@ def test_no_card_is_charged_without_a_token_without_a_key_or_for_a_stranger(pay,
     assert (processor.asked, read_status()) == ([], "open")
 
 
+def test_a_form_that_shows_an_old_amount_pays_nothing_and_the_next_has_the_new_one(site, pay, processor, order):
+    orders.add_to_cart(order.pk, 1_00)
+    assert b"Your order has changed" in site.client("ann").get(pay("visa")["Location"]).content
+    assert (processor.asked, read_status()) == ([], "open")
+    for page in (site.client("ann").get(f"/orders/{order.pk}/pay/"), pay("", key="no token")):
+        assert b'value="4300"' in page.content
+        assert b"43.00" in page.content
+
+
+@pytest.mark.parametrize(("card", "words"), [("visa", "is paid"), ("slow", "confirming"), ("wrong", "did not go")])
+def test_the_page_of_the_order_says_how_the_payment_has_ended(site, pay, card, words):
+    assert words in site.client("ann").get(pay(card)["Location"]).text
+
+
 # --- the refund ---
 
-REFUNDED = "was refunded."
-REFUSED = "is already refunded, is being refunded, or was not paid."
-DECLINED = "could not be refunded. You can try again."
-UNKNOWN = "has no result yet. Check its status in a few minutes."
+REFUNDED = "The refund was made"
+REFUSED = "Nothing more was refunded"
+DECLINED = "The refund has failed"
+UNKNOWN = "The refund has no result yet"
+
+
+def list_refunds():
+    return list(OrderRefund.objects.order_by("pk").values_list("amount", "status"))
 
 
 @pytest.fixture
-def order_admin(no_operations, processor, order, monkeypatch):
-    Order.objects.update(status="paid", charge="ch_1")
-    monkeypatch.setattr("django.contrib.admin.sites.site", admin.AdminSite())
-    run_in_shop("# shop/admin.py", processor)
-    return admin.sites.site.get_model_admin(Order)
-
-
-@pytest.fixture
-def refund(site, order_admin):
-    """Run the action on all orders, and return what the next page says of each."""
+def refund(processor, order):
+    """Send the form, and return how the next page begins its message, or else the form's errors or the status."""
+    payment = Payment.objects.create(order=order, amount=order.amount, status="paid", charge="ch_1")
     staff = User.objects.create(username="staff", is_staff=True)
     staff.user_permissions.set(Permission.objects.filter(content_type__app_label="payments"))
 
-    def refund():
-        if not site.urlpatterns:
-            site.urlpatterns.append(path("admin/", order_admin.admin_site.urls))
+    def refund(total=10_00):
         client = Client()
         client.force_login(staff)
-        fields = {"action": "refund", "_selected_action": list(Order.objects.values_list("pk", flat=True))}
-        page = client.post("/admin/payments/order/", fields, follow=True)
-        assert page.status_code == 200
-        return [str(message).split(maxsplit=2)[2] for message in page.context["messages"]]
+        page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", {"total": total}, follow=True)
+        if page.status_code != 200:
+            return page.status_code
+        said = [words for words in (REFUNDED, REFUSED, DECLINED, UNKNOWN) if words in page.text]
+        return said[0] if said else list(page.context["form"].errors)
 
     return refund
 
 
-def test_the_change_form_of_an_order_does_not_undo_a_refund_that_has_begun_meanwhile(order_admin):
-    loaded = Order.objects.get()
-    Order.objects.update(status="refunding")
-    order_admin.save_model(None, loaded, SimpleNamespace(changed_data=["owner"]), change=True)
-    assert read_status() == "refunding"
+def test_a_repeated_total_refunds_nothing_more_and_a_higher_one_refunds_the_rest(refund, processor):
+    assert [refund(), refund(), refund(15_00), refund()] == [REFUNDED, REFUSED, REFUNDED, REFUSED]
+    assert (processor.asked, read_status()) == ([(10_00, "ch_1"), (5_00, "ch_1")], "paid")
 
 
-def test_a_second_click_on_refund_is_told_that_the_order_is_refunded(refund, processor):
-    assert refund() + refund() == [REFUNDED, REFUSED]
-    assert (processor.asked, read_status()) == (["ch_1"], "refunded")
+@pytest.mark.parametrize("total", [0, 42_01, "all"])
+def test_a_total_that_was_not_paid_is_refused(refund, processor, total):
+    assert (refund(total), processor.asked) == (["total"], [])
 
 
-def test_a_second_click_on_refund_is_refused_while_the_bank_works(refund, processor):
+@pytest.mark.parametrize("change", [{"status": "paying"}, {"charge": ""}], ids=["pending", "a bank transfer"])
+def test_only_a_paid_charge_can_be_refunded(refund, processor, order, change):
+    Payment.objects.update(**change)
+    answer = refunds.refund_order(order=str(order.pk), charge=Payment.objects.get().charge)
+    assert (refund(), answer.status, processor.asked) == (404, 409, [])
+
+
+def test_a_second_refund_is_refused_while_the_bank_works(refund, processor):
     second = []
-    processor.faults = [lambda: second.extend(on_another_connection(refund))]
-    assert (refund(), second) == ([REFUNDED], [REFUSED])
-    assert (processor.asked, read_status()) == (["ch_1"], "refunded")
+    processor.faults = [lambda: second.append(on_another_connection(lambda: refund(20_00)))]
+    assert (refund(), second) == (REFUNDED, [REFUSED])
+    assert processor.asked == [(10_00, "ch_1")]
 
 
 @pytest.mark.parametrize("fault", ["lost answer", "away"])
 def test_the_sweeper_finishes_a_refund_without_an_answer_and_no_click_sends_another(refund, processor, fault):
     processor.faults = [fault]
-    assert refund() + refund() == [UNKNOWN, REFUSED]
-    assert read_status() == "refunding"
+    assert [refund(), refund(), list_refunds()] == [UNKNOWN, REFUSED, [(10_00, "refunding")]]
     recover_operations()
-    assert (processor.ledger, read_status()) == (["ch_1"], "refunded")
+    assert (processor.ledger, list_refunds()) == ([(10_00, "ch_1")], [(10_00, "refunded")])
 
 
-def test_the_query_for_staff_finds_a_refund_by_its_own_age_and_names_its_call(refund, processor):
-    Order.objects.update(attempted_at=timezone.now() - timedelta(days=30))
+@pytest.mark.parametrize(("at_the_bank", "status"), [("succeeded", "refunded"), ("failed", "failed")])
+def test_a_pending_refund_keeps_others_out_until_the_job_settles_it(refund, processor, at_the_bank, status):
+    Payment.objects.update(charge="slow")
+    assert refund() == UNKNOWN
+    jobs.settle_payments()
+    assert refund(20_00) == REFUSED
+    processor.slow_status = at_the_bank
+    jobs.settle_payments()
+    assert list_refunds() == [(10_00, status)]
+
+
+def test_the_query_for_staff_finds_a_refund_by_its_own_age(refund, processor, order):
+    Payment.objects.update(attempted_at=timezone.now() - timedelta(days=30))
     processor.faults = ["lost answer"]
-    assert refund() == [UNKNOWN]
-    find = run_in_shop("# shop/reports.py", processor, guide="processors.md").find_unsettled_orders
-    assert not find()
-    assert [order.attempt for order in find(timedelta(0))] == list(processor.executed)
+    assert refund() == UNKNOWN
+    assert (list(jobs.find_unsettled_orders()), list(jobs.find_unsettled_orders(timedelta(0)))) == ([], [order])
 
 
 def test_a_declined_refund_can_be_tried_again(refund, processor):
     processor.faults = ["decline"]
-    assert (refund(), read_status()) == ([DECLINED], "paid")
-    assert refund() + refund() == [REFUNDED, REFUSED]
-    assert processor.ledger == ["ch_1"]
+    assert [refund(), refund(), refund()] == [DECLINED, REFUNDED, REFUSED]
+    assert processor.ledger == [(10_00, "ch_1")]
 
 
-def test_a_refund_that_was_given_up_can_be_tried_again(refund, processor):
+def test_a_refund_that_was_given_up_is_logged_and_can_be_tried_again(refund, processor, caplog):
     processor.faults = ["away"]
-    assert refund() == [UNKNOWN]
+    assert refund() == UNKNOWN
     recover_operations(after=timedelta(minutes=6))
-    assert (read_status(), refund(), processor.ledger) == ("paid", [REFUNDED], ["ch_1"])
+    assert "has failed" in caplog.text
+    assert (refund(), processor.ledger) == (REFUNDED, [(10_00, "ch_1")])
 
 
-def test_a_refund_that_succeeds_after_staff_have_changed_the_order_is_logged(refund, processor, caplog):
-    processor.faults = ["away"]
-    assert refund() == [UNKNOWN]
-    Order.objects.update(status="refunded")
+def test_a_refund_that_succeeds_after_somebody_has_failed_it_is_logged_and_counted(refund, processor, caplog):
+    processor.faults = ["lost answer"]
+    assert refund() == UNKNOWN
+    OrderRefund.objects.update(status="failed")
     recover_operations()
-    assert (processor.ledger, caplog.text.count("was changed during its refund")) == (["ch_1"], 1)
-
-
-def test_a_late_decline_of_a_refund_does_not_end_a_later_refund(refund, processor):
-    processor.faults = ["away", "decline"]
-    assert refund() == [UNKNOWN]
-    Order.objects.update(attempt="later")
-    recover_operations()
-    assert (len(processor.asked), read_status()) == (2, "refunding")
+    assert (refund(), caplog.text.count("was changed during its refund")) == (REFUSED, 1)
 
 
 def test_a_waiting_refund_is_not_sent_after_staff_have_decided_that_it_failed(refund, processor):
     processor.faults = ["away"]
-    assert refund() == [UNKNOWN]
+    assert refund() == UNKNOWN
     let_time_pass()
     version = ClaimVersion(record().pk, record().owner_token, record().lease_expires_at)
-    decisions.answer_by_person("default", version, lambda: None, Order.objects.get().attempt, Happened({}, True))
+    decisions.answer_by_person("default", version, lambda: None, OrderRefund.objects.get().attempt, Happened({}, True))
     recover_operations()
-    assert (read_status(), processor.ledger) == ("paid", [])
+    assert (list_refunds(), processor.ledger) == ([(10_00, "failed")], [])
 
 
-def test_an_order_is_not_refunded_again_after_its_key_has_expired(refund, processor):
-    refund()
-    assert IdempotencyKey.objects.update(expires_at=timezone.now()) == 1
-    assert (refund(), processor.asked) == ([REFUSED], ["ch_1"])
-
-
-def test_each_selected_order_gets_its_own_result_of_the_refund(refund, processor, order):
-    Order.objects.create(pk=UUID(int=2), owner=order.owner, amount=1, status="paying")
-    Order.objects.create(pk=UUID(int=3), owner=order.owner, amount=1, status="paid", charge="ch_3")
-    processor.faults = ["lost answer"]
-    assert refund() == [UNKNOWN, REFUSED, REFUNDED]  # The highest id comes first.
-    assert processor.ledger == ["ch_3", "ch_1"]
-
-
-def test_whoever_may_only_view_orders_cannot_refund(refund, processor):
-    User.objects.get(username="staff").user_permissions.set(Permission.objects.filter(codename="view_order"))
-    refund()
-    assert (processor.asked, read_status()) == ([], "paid")
-
-
-@pytest.mark.parametrize("processor", [True], indirect=True)
-def test_under_atomic_requests_a_refund_needs_the_last_method_of_the_recipe(refund, order_admin, processor):
-    del type(order_admin).changelist_view
-    with pytest.raises(ImproperlyConfigured, match="ATOMIC_REQUESTS"):
-        refund()
-    assert (processor.asked, read_status()) == ([], "paid")
+def test_whoever_may_only_view_payments_cannot_refund(refund, processor):
+    User.objects.get(username="staff").user_permissions.set(Permission.objects.filter(codename="view_payment"))
+    assert (refund(), processor.asked) == (403, [])

@@ -1,4 +1,4 @@
-"""Settings of a server with the payment of form-payments.md, and the template that the guide leaves to its reader."""
+"""Settings of a server with the example's payment form, and a template with a processor's script."""
 
 from tests.support.sites.form_settings import *  # noqa: F403
 from tests.support.sites.form_settings import TEMPLATES
@@ -8,7 +8,8 @@ PAY = """
 {% load idempotency static %}<!doctype html><title>Pay</title>
 <script src="{% static "django_idempotency/forms.js" %}"></script>
 <form method="post">
-  {% csrf_token %}{% idempotency_key %}{{ form }}
+  {% csrf_token %}{% idempotency_key %}
+  <input type="hidden" name="card"><input type="hidden" name="amount" value="{{ order.amount }}">
   <iframe src="/card/?{{ request.GET.urlencode }}"></iframe>
   <button>Pay</button>
 </form>
@@ -28,6 +29,6 @@ if (location.search.includes("fetched_anew")) {
 </script>
 """
 
-LOADER = ("django.template.loaders.locmem.Loader", {"pay.html": PAY})
+LOADER = ("django.template.loaders.locmem.Loader", {"payments/pay.html": PAY})
 TEMPLATES = [{**TEMPLATES[0], "APP_DIRS": False, "OPTIONS": {**TEMPLATES[0]["OPTIONS"], "loaders": [LOADER]}}]
 ROOT_URLCONF = "tests.support.sites.form_payment_urls"

@@ -1,4 +1,4 @@
-"""The payment of docs/how-to/form-payments.md, on a page with forms.js whose card is typed into a frame."""
+"""The example's payment form, on a page with forms.js whose card is typed into a frame."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from django.http import HttpResponse, JsonResponse
 from django.urls import path, re_path
 from django.views.decorators.clickjacking import xframe_options_exempt
 
+from example_project.payments import pages
 from example_project.payments.models import Order
 
-from .form_shop import Processor, run_in_shop
+from .form_shop import Processor
 
 processor = Processor()
+processor.replace_gateway(setattr)
 
 CARD = """
 <!doctype html><title>Card</title><input name="code">
@@ -35,8 +37,8 @@ def take_requests(request):
 
 
 urlpatterns = [
-    path("orders/<uuid:pk>/", show_order),
-    path("orders/<uuid:pk>/pay/", run_in_shop("def pay(", processor).pay),
+    path("orders/<uuid:pk>/", show_order, name="order-page"),
+    path("orders/<uuid:pk>/pay/", pages.pay),
     path("card/", xframe_options_exempt(lambda request: HttpResponse(CARD))),
     path("asked/", take_requests),
     re_path(r"^static/(?P<path>.*)$", serve, {"insecure": True}),

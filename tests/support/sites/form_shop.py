@@ -1,20 +1,9 @@
-"""The payment and the refund of docs/how-to/form-payments.md, as printed, with what the guide leaves to its reader."""
+"""A processor in memory, in place of the example's ``gateway``."""
 
 from __future__ import annotations
 
-import sys
-from types import SimpleNamespace
-
-import pytest
-from django import forms
-
 from django_idempotency.operations import Declined, NotExecuted
-from example_project.payments import models
-from tests.support.repository.recipes import run_recipe
-
-
-class PaymentForm(forms.Form):
-    card = forms.CharField(widget=forms.HiddenInput)
+from example_project.payments import gateway
 
 
 class Processor:
@@ -28,12 +17,26 @@ class Processor:
         """Each is "decline", "away", "lost answer", or a function that runs while the caller waits."""
         self.asked = []
         self.executed = {}
+        self.slow_status = "pending"
 
-    def charge(self, amount, card, *, key, timeout):
+    def replace_gateway(self, setattr):
+        for name in ("charge", "refund", "list_charges", "find_refund"):
+            setattr(gateway, name, getattr(self, name))
+
+    def charge(self, order, amount, card, *, key, timeout):
         return self._execute(key, (amount, card), is_declined="wrong" in card)
 
-    def refund(self, charge, *, key, timeout):
-        return self._execute(key, charge)
+    def refund(self, charge, amount, *, key, timeout):
+        return self._execute(key, (amount, charge))
+
+    def list_charges(self, *, key=None, reference=None):
+        return [self._describe(key)] if key in self.executed else []
+
+    def find_refund(self, reference):
+        return self._describe(reference) if reference in self.executed else None
+
+    def _describe(self, key):
+        return {"id": f"ch_{key}", "status": self.slow_status if "slow" in str(self.executed[key]) else "succeeded"}
 
     def _execute(self, key, request, *, is_declined=False):
         self.asked.append(request)
@@ -47,19 +50,8 @@ class Processor:
             raise TimeoutError
         if fault:
             fault()
-        return {"id": f"ch_{key}", "status": "pending" if "slow" in str(request) else "paid"}
+        return self._describe(key)
 
     @property
     def ledger(self):
         return list(self.executed.values())
-
-
-def run_in_shop(words, processor, *, guide="form-payments.md"):
-    """Return what a block of the guide defines, in an app that has the order of the guide for any processor."""
-    shop = SimpleNamespace()
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setitem(sys.modules, "shop", shop)
-        patched.setitem(sys.modules, "shop.models", models)
-        patched.setitem(sys.modules, "shop.operations", SimpleNamespace(PAID=("paid",)))
-        shop.orders = run_recipe("processors.md", "# shop/orders.py", __package__="shop")
-        return run_recipe(guide, words, __package__="shop", PaymentForm=PaymentForm, processor=processor)
