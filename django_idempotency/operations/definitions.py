@@ -85,6 +85,8 @@ class CallOptions:
     give_up_after: timedelta
     resends_first: bool = False
     """The function of the call looks it up if a replay does not settle it. So a resend needs no resolver."""
+    shorten_wait: Callable[[Any], timedelta | None] | None = None
+    """Gets the result of the latest ``NotExecuted``, and may return a time that replaces ``give_up_after``."""
 
     @property
     def last_resend(self) -> timedelta:

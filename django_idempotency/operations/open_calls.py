@@ -106,7 +106,8 @@ def time_until_given_up(options: CallOptions, call: Step, *, now: float) -> floa
     """
     if call.compensating or not call.was_never_executed:
         return inf
-    return options.give_up_after.total_seconds() - _measure_age(call, now)
+    shorter = options.shorten_wait(call.result) if options.shorten_wait else None
+    return (shorter or options.give_up_after).total_seconds() - _measure_age(call, now)
 
 
 def find_backoff(options: CallOptions, call: Step, *, now: float, at_least: float) -> float:

@@ -24,15 +24,26 @@ KEY_WAS_USED = (
     "database has lost commits. Look the derived key up in Stripe's logs"
 )
 
+_API_KEY = "api_key"
+"""The ``param`` in the result of an attempt that got 401 or 403."""
+
 
 def raise_if_turned_away(error: stripe.StripeError) -> None:
     """:raises NotExecuted: the request was not sent, or Stripe has not looked at it."""
-    is_turned_away = isinstance(error, stripe.RateLimitError | stripe.AuthenticationError | stripe.PermissionError)
+    is_forbidden = isinstance(error, stripe.AuthenticationError | stripe.PermissionError)
+    is_turned_away = is_forbidden or isinstance(error, stripe.RateLimitError)
     cause = error.__cause__ or error
     if is_turned_away or has_failed_to_prepare(cause) or has_failed_to_connect(cause):
         # A client may get to see the result, and Stripe's own message can quote a part of the API key.
         result = _as_refusal({"code": "not_executed", "message": "The request could not be made. Try again later."})
+        if is_forbidden:
+            result["param"] = _API_KEY
         raise NotExecuted(result, retry_after=(error.headers or {}).get("Retry-After")) from error
+
+
+def was_forbidden(result: Any) -> bool:
+    """Return whether this is the result of an attempt that got 401 or 403."""
+    return isinstance(result, Mapping) and result.get("param") == _API_KEY
 
 
 def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, is_absent: bool = False) -> None:

@@ -38,6 +38,7 @@ from .outcomes import (
     key_of,
     outcome_of,
     raise_if_conclusive,
+    was_forbidden,
     will_repeat,
 )
 
@@ -45,6 +46,9 @@ _RETENTION = timedelta(hours=24)
 """Stripe keeps a key for at least this long."""
 
 _KEEP_TRYING_FOR = timedelta(days=365)
+
+_FORBIDDEN_REFUND_ENDS_AFTER = timedelta(minutes=5)
+"""Long enough for the rotation of an API key. Later, staff refund by hand, which a mended key would double."""
 
 
 class Stripe:
@@ -80,7 +84,7 @@ class Stripe:
         self.payment_intents = StripeResource(f"{name}.payment_intents", v1.payment_intents, timeout)
         self.transfers = StripeResource(f"{name}.transfers", v1.transfers, timeout)
         # A late charge surprises a customer, but a refund is still owed after an outage.
-        self.refunds = StripeResource(f"{name}.refunds", v1.refunds, timeout, give_up_after=_KEEP_TRYING_FOR)
+        self.refunds: StripeResource = _Refunds(f"{name}.refunds", v1.refunds, timeout, give_up_after=_KEEP_TRYING_FOR)
         self._resources = {"payment_intent": self.payment_intents, "refund": self.refunds, "transfer": self.transfers}
         self.systems: list[System] = [self._other_calls, *self._resources.values(), self._owed_calls]
 
@@ -100,7 +104,7 @@ class Stripe:
         :param method: of ``client.v1``, such as ``client.v1.payment_intents.capture``. It gets the ``arguments``.
         :param is_harmless: the request moves no money unless you use its result, like a new Checkout Session. An error
             that Stripe would repeat, such as a 500, then raises ``Declined`` instead of ending in review.
-        :param keep_trying: try for a year while Stripe turns the request away, as for a refund.
+        :param keep_trying: try for a year while Stripe turns the request away.
         :raises Declined: Stripe has refused the request.
         """
         if not callable(method):
@@ -240,6 +244,17 @@ class StripeResource(System):
         found = Lookup(self._service, call.key, call.started_at, options, params={}).find()
         # DidNotHappen never frees the key. The call is reversed, or left to a person.
         return (outcome_of(found) if found else None) or DidNotHappen()
+
+
+class _Refunds(StripeResource):
+    """A refund outlasts an outage, which ends by itself, but not a wrong API key, which needs a person."""
+
+    def complete(self, defaults: CallOptions) -> CallOptions:
+        return replace(super().complete(defaults), shorten_wait=_shorten_if_forbidden)
+
+
+def _shorten_if_forbidden(result: Any) -> timedelta | None:
+    return _FORBIDDEN_REFUND_ENDS_AFTER if was_forbidden(result) else None
 
 
 @sensitive_variables()

@@ -87,6 +87,35 @@ def test_only_a_wrong_api_key_of_stripe_counts_as_our_mistake(till, status, name
     assert (reason.cause, name in reason) == ("code_error" if status == 401 else "not_executed", True)
 
 
+@pytest.fixture
+def refunding(till, stand_in):
+    _, paid = stand_in.create_payment_intent(ORDER)
+    till.call = lambda op: till.stripe.refunds.create(op, "refund", {"payment_intent": paid["id"]})
+    return till
+
+
+@pytest.mark.parametrize("status", [401, 403])
+def test_a_forbidden_refund_ends_after_five_minutes_although_the_key_is_mended(refunding, stand_in, caplog, status):
+    refunding.fail(error(status), NotExecuted, kind="refund")
+    answer = recover(minutes=6)
+    assert (answer.status, answer.data["param"], stand_in.all("refund")) == (402, "api_key", [])
+    assert any(record.levelname == "ERROR" and "gave up" in record.message for record in caplog.records)
+
+
+@pytest.mark.parametrize(("status", "minutes"), [(401, 2), (429, 100_000)])
+def test_a_refund_outlasts_the_rotation_of_a_key_and_a_long_outage(refunding, stand_in, status, minutes):
+    refunding.fail(error(status), NotExecuted, kind="refund")
+    assert [recover(minutes=minutes).data] == stand_in.all("refund")
+
+
+def test_a_forbidden_refund_does_not_end_if_an_earlier_attempt_may_have_been_executed(refunding, stand_in):
+    refunding.fail("lost answer", kind="refund")
+    stand_in.faults["refund"] = [error(403)]
+    with pytest.raises(NotExecuted):
+        recover(minutes=6)
+    assert [recover(hours=1).data] == stand_in.all("refund")
+
+
 def test_a_refused_connection_is_not_executed(stand_in):
     with socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))
