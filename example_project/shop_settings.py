@@ -123,10 +123,9 @@ if STRIPE_API_KEY:
 
     # These jobs settle payments whose customer has left, or whose events were lost. Let cron run `settle_bookshop`.
     # They run seldom, because Stripe limits the reads for each transaction.
-    CELERY_IMPORTS = ["example_project.storefront.jobs", "example_project.storefront.invoices"]
+    CELERY_IMPORTS = ["example_project.storefront.jobs"]
     CELERY_BEAT_SCHEDULE["check payments"] = {"task": "shop.check_payments", "schedule": crontab(minute=20)}
     CELERY_BEAT_SCHEDULE["check reversals"] = {"task": "shop.check_reversals", "schedule": crontab(hour=3, minute=40)}
-    CELERY_BEAT_SCHEDULE["check invoices"] = {"task": "shop.check_invoices", "schedule": crontab(minute=30)}
 
 # By default, receipts are printed to the console.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")

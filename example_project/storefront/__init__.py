@@ -1,1 +1,1 @@
-"""The app ``shop`` of the guide to Stripe, file by file. Its URLs need STRIPE_API_KEY and the extra ``stripe``."""
+"""A Pay button, refunds and saved cards with Stripe. Its URLs need STRIPE_API_KEY and the extra ``stripe``."""

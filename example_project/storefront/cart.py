@@ -1,5 +1,3 @@
-# What the guide shows begins here.
-# shop/cart.py
 from typing import Any
 
 from rest_framework import serializers
@@ -17,6 +15,3 @@ def read_cart(data: Any) -> dict[str, Any]:
     serializer.is_valid(raise_exception=True)
     items = serializer.validated_data["items"]
     return {"items": items, "amount": sum(PRICES[item] for item in items)}
-
-
-# And here it ends.

@@ -1,10 +1,9 @@
-# What the guide shows begins here.
-# shop/payments.py
+"""Each change of a payment. The caller is in a transaction, and has locked the order before any other row."""
+
 import logging
 from contextlib import suppress
 
 import stripe
-from django.db.models import Q, QuerySet
 
 from django_idempotency.outbox import stage
 
@@ -15,43 +14,60 @@ from .receipts import send_receipt
 logger = logging.getLogger(__name__)
 intents = STRIPE.client.v1.payment_intents
 
+CURRENCY = "eur"
 WAITS_FOR_CUSTOMER = ("requires_payment_method", "requires_confirmation", "requires_action")
 
 
-def lock_order(pk: int) -> Order:
-    return Order.objects.select_for_update().get(pk=pk)
+def lock_order(order: int) -> Order:
+    return Order.objects.select_for_update().get(pk=order)
 
 
-def find_open_payments() -> QuerySet[Payment]:
-    # A stale order.save() can write "open" over "paid". That order must be marked as paid again.
-    return Payment.objects.filter(Q(status="open") | Q(order__status="open"))
+def lock_if_open(order: int) -> Order | None:
+    """Return None if the order is paid, is being paid, or is canceled."""
+    locked = lock_order(order)
+    return locked if locked.status == "open" else None
 
 
-def can_begin(order: Order) -> bool:
-    """Return whether the order is open and nothing can pay it yet."""
-    return order.status == "open" and not Payment.objects.filter(order=order).exists()
+def begin(order: Order, intent: str = "") -> Payment:
+    """Keep every other way to pay out. The database refuses a second payment of the order."""
+    return Payment.objects.create(order=order, amount=order.amount, intent=intent)
 
 
-def begin(order: Order) -> stripe.PaymentIntent:
-    intent = intents.create({"amount": order.amount, "currency": "eur", "metadata": {"shop_order": str(order.pk)}})
-    Payment.objects.create(order=order, intent=intent.id)
+def begin_in_browser(order: Order) -> stripe.PaymentIntent:
+    """If the transaction does not commit, nobody gets the intent's secret, so nobody can pay that intent."""
+    intent = intents.create({"amount": order.amount, "currency": CURRENCY, "metadata": {"shop_order": str(order.pk)}})
+    begin(order, intent.id)
     return intent
 
 
+def book(order: Order, amount: int) -> None:
+    if not Payment.objects.filter(order=order, status="paying").update(status="paid", amount=amount):
+        logger.error("%s has got %s cents, but no payment was waiting for them.", order, amount)
+    elif order.is_canceled or order.amount != amount:
+        logger.error("%s was changed during its payment of %s cents.", order, amount)
+    else:
+        stage(send_receipt, order.pk)  # It commits with the payment. Start your shipment here too.
+
+
+def reopen(payment: int) -> None:
+    """Only for a payment that can no longer succeed. After a decline, its intent still can, with another card."""
+    Payment.objects.filter(pk=payment, status="paying").delete()
+
+
 def refresh(order: Order, *, cancel: bool = False) -> stripe.PaymentIntent | None:
-    """Ask Stripe for the order's open payment, record its result, and return its intent."""
-    payment = find_open_payments().filter(order=order).exclude(intent="").first()
+    """Ask Stripe for the order's unfinished payment, record its result, and return its intent."""
+    payment = Payment.objects.filter(order=order, status="paying").exclude(intent="").first()
     if payment is None:
         return None
     intent = intents.retrieve(payment.intent)
     report_failed_debit(payment, intent)
-    is_outdated = order.status != "open" or order.amount != intent.amount
+    is_outdated = order.is_canceled or order.amount != intent.amount
     if intent.status in WAITS_FOR_CUSTOMER and (cancel or is_outdated):
         with suppress(stripe.InvalidRequestError):  # The customer was faster, or the method cannot be canceled.
             intents.cancel(intent.id)
         intent = intents.retrieve(intent.id)
     if intent.status == "canceled":
-        payment.delete()
+        reopen(payment.pk)
         return None
     if intent.status == "succeeded":
         book(order, intent.amount)
@@ -63,17 +79,3 @@ def report_failed_debit(payment: Payment, intent: stripe.PaymentIntent) -> None:
     if payment.is_processing and intent.status not in ("processing", "succeeded"):
         logger.error("%s has failed at the customer's bank.", payment)
     Payment.objects.filter(pk=payment.pk).update(is_processing=intent.status == "processing")
-
-
-def book(order: Order, amount: int) -> None:
-    if order.status != "open" or order.amount != amount:
-        logger.error("%s was changed during its payment of %s cents.", order, amount)
-        return
-    order.status = "paid"
-    order.save()
-    is_first_booking = Payment.objects.filter(order=order, status="open").update(status="booked")
-    if is_first_booking or amount == 0:
-        stage(send_receipt, order.pk)
-
-
-# And here it ends.

@@ -1,5 +1,3 @@
-# What the guide shows begins here.
-# shop/receipts.py
 from datetime import timedelta
 
 from celery import shared_task
@@ -19,8 +17,6 @@ from .models import Order
 )
 @once(key="{order_id}")
 def send_receipt(order_id: int) -> None:
+    """The mail is sent twice only if this task fails or dies after the mail server has accepted it."""
     order = Order.objects.get(pk=order_id)
     send_mail("Your receipt", f"{order} is paid. Thank you.", None, [order.owner.email])
-
-
-# And here it ends.

@@ -1,9 +1,11 @@
-# What the guide shows begins here.
-# shop/refunds.py
+"""Staff name the total that shall have been refunded, so a repeated form refunds nothing more, under whatever key."""
+
+import logging
 from typing import Any
 from uuid import uuid4
 
 import stripe
+from django.db.models import Sum
 from django.shortcuts import get_object_or_404
 from rest_framework import permissions, serializers
 from rest_framework.decorators import api_view, permission_classes
@@ -17,41 +19,58 @@ from django_idempotency.operations import Answer, Declined, Op, operation
 from . import payments
 from .account import STRIPE
 from .models import Payment, Refund
-from .reversals import record_reversals
+from .reversals import record_reversals, save_status
+
+logger = logging.getLogger(__name__)
 
 HTTP_STATUSES = {"succeeded": 201, "pending": 202, "requires_action": 202, "failed": 402, "canceled": 402}
+NOT_BEGUN = "This total is refunded already, another refund is being sent, or the payment is unfinished or disputed."
 
 
 @operation("shop.refund", systems=STRIPE.systems)
-def refund(op: Op, *, order_id: int, amount: int, seen: int) -> Answer:
-    def begin() -> dict[str, Any] | None:
-        order = payments.lock_order(order_id)
-        payment = Payment.objects.filter(order=order, status="booked").first()
-        is_sending = order.refunds.filter(status="sending").exists()
-        if payment is None or is_sending or order.refunds.count() != seen:
-            return None
-        row = order.refunds.create(id=str(uuid4()), amount=amount)
-        return {"payment_intent": payment.intent, "amount": amount, "metadata": {"shop_refund": row.pk}}
-
-    params = op.phase("begin", begin)
+def refund(op: Op, /, *, order_id: int, total: int = 0, **former: int) -> Answer:
+    """:param former: the parameters of a refund that began before ``total`` existed, and that the sweeper finishes."""
+    params = op.phase("begin", lambda: begin(order_id, total))
     if params is None:
-        return op.finish(lambda: {"detail": "Look at this order's payment and refunds first."}, status=409)
+        return op.finish(lambda: {"detail": NOT_BEGUN}, status=409)
     try:
         status = STRIPE.refunds.create(op, "refund", params)["status"]
     except Declined:
         status = "failed"
 
     def end() -> dict[str, Any]:
-        pk = params["metadata"]["shop_refund"]
-        Refund.objects.filter(pk=pk, status="sending").update(status=status)  # The webhook may know better already.
-        return {"id": pk, "status": status}
+        order = payments.lock_order(order_id)
+        row = order.refunds.get(pk=params["metadata"]["shop_refund"])
+        if row.status == "sending":  # Otherwise the webhook knows better.
+            save_status(row, status)
+        return {"id": row.pk, "status": status}
 
     return op.finish(end, status=HTTP_STATUSES[status])
 
 
+def begin(order_id: int, total: int) -> dict[str, Any] | None:
+    order = payments.lock_order(order_id)
+    payment = Payment.objects.filter(order=order, status="paid", is_disputed=False).exclude(intent="").first()
+    amount = total - sum_refunds(order_id)
+    # Until Stripe has answered a refund, nobody knows how much is missing from the total.
+    if payment is None or amount <= 0 or order.refunds.filter(status="sending").exists():
+        return None
+    row = order.refunds.create(id=str(uuid4()), amount=amount)
+    return {"payment_intent": payment.intent, "amount": amount, "metadata": {"shop_refund": row.pk}}
+
+
+def sum_refunds(order_id: int) -> int:
+    refunds = Refund.objects.filter(order=order_id).exclude(status__in=Refund.FAILED)
+    return int(refunds.aggregate(total=Sum("amount", default=0))["total"])
+
+
 class RefundRequest(serializers.Serializer[Any]):
-    amount = serializers.IntegerField(min_value=1, max_value=999_999_99)
-    seen = serializers.IntegerField(min_value=0, help_text="As the GET of the page has returned it.")
+    total = serializers.IntegerField(min_value=1, help_text="The sum of all refunds of the order, with this one.")
+
+    def validate_total(self, total: int) -> int:
+        if total > self.context["paid"]:
+            raise serializers.ValidationError(f"Only {self.context['paid']} cents were paid.")
+        return total
 
 
 @idempotent(mode=IdempotencyMode.PHASED)
@@ -59,19 +78,15 @@ class RefundRequest(serializers.Serializer[Any]):
 @permission_classes([permissions.IsAdminUser])
 def order_refunds(request: Request, pk: int) -> Response:
     payment = get_object_or_404(Payment.objects.exclude(intent=""), order=pk)
-    if request.method == "POST":
-        serializer = RefundRequest(data=request.data)
-        serializer.is_valid(raise_exception=True)
-        answer = refund(order_id=pk, **serializer.validated_data)
-        return Response(answer.data, status=answer.status)
     try:
-        record_reversals(payment)
+        record_reversals(payment)  # A refund from Stripe's dashboard counts, even before its event has come.
     except stripe.StripeError:
+        logger.exception("%s was not checked.", payment)
         return Response({"detail": "Stripe does not answer."}, status=503)
-    refunds = list(Refund.objects.filter(order=pk).order_by("created_at").values("id", "amount", "status"))
-    # A form that was shown during a refund must be refused after that refund has ended too.
-    seen = sum(each["status"] != "sending" for each in refunds)
-    return Response({"refunds": refunds, "seen": seen})
-
-
-# And here it ends.
+    if request.method == "POST":
+        serializer = RefundRequest(data=request.data, context={"paid": payment.amount})
+        serializer.is_valid(raise_exception=True)
+        answer = refund(order_id=pk, total=serializer.validated_data["total"])
+        return Response(answer.data, status=answer.status)
+    refunds = Refund.objects.filter(order=pk).order_by("created_at").values("id", "amount", "status")
+    return Response({"refunds": list(refunds), "total": sum_refunds(pk)})

@@ -1,62 +1,91 @@
-"""Not named ``operations`` here, because the sweeper would import it in a project without the extra ``stripe`` too."""
+"""Not named ``operations``, because the sweeper would import it in a project without the extra ``stripe`` too."""
 
-# What the guide shows begins here.
-# shop/operations.py, at the end
+import logging
 from datetime import date
-from functools import partial
+from typing import Any
 
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Declined, Op, operation
 
-from . import payments, tries
+from . import payments
 from .account import STRIPE
-from .models import Payment
+from .models import Order, Payment
+
+logger = logging.getLogger(__name__)
+
+MAX_TRIES = 8
+"""Of one card for one order. Stripe advises no more, because they can look like fraud."""
 
 
 @once(key="{order_id}:{day}:{card}")
 @operation("shop.charge_saved_card", systems=STRIPE.systems)
 def charge_saved_card(op: Op, *, order_id: int, day: date, customer: str, card: str) -> Answer:
-    debt = f"Order {order_id}"
-
-    def begin() -> dict[str, int] | None:
-        order = payments.lock_order(order_id)
-        if not payments.can_begin(order) or not tries.may_try(debt, card):
-            return None
-        row = Payment.objects.create(order=order)  # This row keeps the Pay button out.
-        return {"payment": row.pk, "amount": order.amount}
-
-    begun = op.phase("begin", begin)
+    begun = op.phase("begin", lambda: begin(order_id, card))
     if begun is None:
         return op.finish(lambda: None, status=409)
-    payment = Payment.objects.filter(pk=begun["payment"])
     params = {
         "amount": begun["amount"],
-        "currency": "eur",
+        "currency": payments.CURRENCY,
         "customer": customer,
         "payment_method": card,
         "confirm": True,
         "off_session": True,
         "metadata": {"shop_order": str(order_id)},
     }
-
-    def reopen(declined: Declined) -> None:
-        tries.count_decline(debt, card, declined)
-        payment.delete()
-
     try:
         intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined as declined:
-        return op.finish(partial(reopen, declined), status=402)
-    has_succeeded = intent["status"] == "succeeded"
+        # After an outage or a 400, no bank has seen the charge, so the result names no intent.
+        declined_intent = declined.result.get("payment_intent") if isinstance(declined.result, dict) else None
+    else:
+        status = 201 if intent["status"] == "succeeded" else 202
+        return op.finish(lambda: save_intent(order_id, begun["payment"], card, intent), status=status)
 
-    def save_intent() -> None:
+    is_over = not declined_intent or cancel(op, declined_intent)
+
+    def end() -> None:
         order = payments.lock_order(order_id)
-        tries.count_try(debt, card)  # A debit can still fail.
-        payment.update(intent=intent["id"], is_processing=intent["status"] == "processing")
-        if has_succeeded:
-            payments.book(order, begun["amount"])
+        if declined_intent:
+            order.tries.create(card=card)
+        if is_over:
+            payments.reopen(begun["payment"])
+        else:  # The Pay button and the periodic job go on with this intent.
+            Payment.objects.filter(pk=begun["payment"]).update(intent=declined_intent)
 
-    return op.finish(save_intent, status=201 if has_succeeded else 202)
+    return op.finish(end, status=402)
 
 
-# And here it ends.
+def begin(order_id: int, card: str) -> dict[str, int] | None:
+    order = payments.lock_if_open(order_id)
+    if order is None or not may_try(order, card):
+        return None
+    return {"payment": payments.begin(order).pk, "amount": order.amount}
+
+
+def may_try(order: Order, card: str) -> bool:
+    if order.tries.filter(card=card).count() < MAX_TRIES:
+        return True
+    logger.error("%s is unpaid after %s tries of its saved card.", order, MAX_TRIES)
+    return False
+
+
+def cancel(op: Op, intent: str) -> bool:
+    """A declined intent can be confirmed again, as Stripe suggests for 3-D Secure. Return whether that has ended."""
+    try:
+        STRIPE.call(op, "cancel", payments.intents.cancel, intent, is_harmless=True)
+    except Declined:
+        return False
+    return True
+
+
+def save_intent(order_id: int, payment: int, card: str, intent: dict[str, Any]) -> None:
+    order = payments.lock_order(order_id)
+    order.tries.create(card=card)  # A debit can still fail.
+    fields = {"intent": intent["id"], "amount": intent["amount"], "is_processing": intent["status"] == "processing"}
+    if not Payment.objects.filter(pk=payment).update(**fields):
+        logger.error("The payment of %s was deleted while the intent %s charged it.", order, intent["id"])
+        _, is_restored = Payment.objects.get_or_create(order=order, defaults=fields)
+        if not is_restored:
+            return
+    if intent["status"] == "succeeded":
+        payments.book(order, intent["amount"])

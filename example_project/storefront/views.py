@@ -1,5 +1,3 @@
-# What the guide shows begins here.
-# shop/views.py
 import logging
 from typing import Any
 
@@ -30,6 +28,7 @@ class OrderViewSet(viewsets.ViewSet):
         return get_object_or_404(Order.objects.select_for_update(), pk=self.kwargs["pk"], owner=self.request.user)
 
     def create(self, request: Request) -> Response:
+        """A double click leaves a second order, which stays unpaid. An idempotency key would prevent that too."""
         fields = {"owner": request.user, **read_cart(request.data)}
         order = Order.objects.create(**fields)
         return Response({"id": order.pk, "amount": order.amount}, status=201)
@@ -42,10 +41,10 @@ class OrderViewSet(viewsets.ViewSet):
         except stripe.StripeError:
             logger.exception("%s is shown without its payment.", order)
             intent = None
-        payment = None
-        if payments.find_open_payments().filter(order=order).exists():
+        status, payment = order.status, None
+        if status == "paying":
             payment = "unknown" if intent is None else intent.status
-        return Response({"status": order.status, "payment": payment, "items": order.items, "amount": order.amount})
+        return Response({"status": status, "payment": payment, "items": order.items, "amount": order.amount})
 
     @action(["POST"], detail=True)
     @transaction.atomic
@@ -54,13 +53,15 @@ class OrderViewSet(viewsets.ViewSet):
         shown.is_valid(raise_exception=True)
         order = self.lock_own_order()
         intent = payments.refresh(order)
-        if order.status != "open" or order.amount != shown.validated_data["amount"]:
+        status = order.status
+        if status in ("paid", "canceled") or order.amount != shown.validated_data["amount"]:
             return Response({"detail": "This order is not open, or has another amount."}, status=409)
-        if payments.can_begin(order):
+        if status == "open":
             if order.amount == 0:
+                payments.begin(order)
                 payments.book(order, 0)
                 return Response({"client_secret": None})
-            intent = payments.begin(order)
+            intent = payments.begin_in_browser(order)
         if intent is None or intent.status not in payments.WAITS_FOR_CUSTOMER or intent.amount != order.amount:
             return Response({"detail": "This order is being paid."}, status=409)
         Payment.objects.filter(order=order).update(tried_at=timezone.now())
@@ -70,15 +71,16 @@ class OrderViewSet(viewsets.ViewSet):
         return self.change(**read_cart(request.data))
 
     def destroy(self, request: Request, pk: str) -> Response:
-        return self.change(status="canceled")
+        return self.change(is_canceled=True)
 
     @transaction.atomic
     def change(self, **fields: Any) -> Response:
+        """Cancel the intent first. With a new amount on the same intent, an old tab would pay what it does not show."""
         order = self.lock_own_order()
         if order.is_invoice:
             return Response({"detail": "An invoice cannot be changed or canceled."}, status=409)
         payments.refresh(order, cancel=True)
-        if not payments.can_begin(order):
+        if order.status != "open":
             return Response({"detail": "This order is not open, or is being paid."}, status=409)
         Order.objects.filter(pk=order.pk).update(**fields)
         return Response(status=204)
@@ -90,6 +92,3 @@ class OrderViewSet(viewsets.ViewSet):
         if isinstance(exc, stripe.InvalidRequestError):  # A retry would fail too, as for an amount that is too small.
             return Response({"detail": "We cannot take this payment. Please contact us."}, status=422)
         return Response({"detail": "Please try again later."}, status=503)
-
-
-# And here it ends.

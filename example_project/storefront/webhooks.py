@@ -1,10 +1,9 @@
-# What the guide shows begins here.
-# shop/webhooks.py
 import json
 import logging
 from typing import Any
 
 from django.conf import settings
+from django.db.models import Q
 from django.http import HttpRequest, HttpResponse
 
 from django_idempotency.http import idempotent_view
@@ -22,6 +21,7 @@ logger = logging.getLogger(__name__)
 
 @idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))
 def stripe_event(request: HttpRequest) -> HttpResponse:
+    """Events come late, twice and in any order, so this takes an id from each, and asks Stripe for the rest."""
     event = json.loads(request.body)
     STRIPE.answer(event)  # It continues an operation, such as a refund, that waits for this event.
     if event["type"] == "payment_intent.succeeded":
@@ -37,12 +37,9 @@ def record_success(intent: dict[str, Any]) -> None:
     order_id = intent["metadata"].get("shop_order", "")
     if not order_id.isdecimal():  # Another app has made this intent.
         return
-    # A Payment has no intent yet while an operation charges a saved card.
-    payment = Payment.objects.filter(order=order_id, intent__in=[intent["id"], ""]).first()
+    is_charging_a_saved_card = Q(intent="", status="paying")  # Its operation books it.
+    payment = Payment.objects.filter(Q(intent=intent["id"]) | is_charging_a_saved_card, order=order_id).first()
     if payment is None:
         logger.error("The intent %s has succeeded, but no order has it.", intent["id"])
     else:
         payments.refresh(payments.lock_order(payment.order_id))
-
-
-# And here it ends.

@@ -21,7 +21,7 @@ def imported_shop():
         with patch.dict(load_operations()) as registry, override_settings(**account):
             import_module("example_project.bookshop.urls")
             import_module("example_project.storefront.urls")
-            apps = ("bookshop.", "shop.refund", "shop.collect", "shop.charge_saved_card")
+            apps = ("bookshop.", "shop.refund", "shop.charge_saved_card")
             operations = {name: each for name, each in registry.items() if name.startswith(apps)}
         yield server, operations
 

@@ -1,12 +1,13 @@
-"""The script of the Pay button in docs/how-to/stripe.md, with the example's views and a stand-in for Stripe.js."""
+"""The script of the storefront's Pay button, with that app's views and a stand-in for Stripe.js."""
 
 from __future__ import annotations
 
 import pytest
 from django.contrib.auth.models import User
+from django.test import Client
 from rest_framework.authtoken.models import Token
 
-from example_project.storefront.models import Order
+from example_project.storefront.models import Order, Payment
 from tests.packages.extras.stripe_stand_in import error
 from tests.support.processes.browser import browsing
 from tests.support.processes.servers import served
@@ -45,7 +46,7 @@ class Tab:
         return eventually(lambda: self.browser.one("#message").text, "a message", within=20)
 
     def read_order_page(self):
-        """Wait for the page after Pay, and return the status that the guide tells that page to fetch."""
+        """Wait for the page after Pay, and return the status that this page fetches."""
         eventually(lambda: self.browser.path == f"/orders/{self.order.pk}/", "the order's page", within=20)
         return self.fetch("GET")["status"]
 
@@ -81,7 +82,6 @@ def opened(django_db_setup, django_db_blocker, shared_stand_in, tmp_path_factory
 @pytest.fixture
 def tab(committed_on_server, opened, stand_in):
     ann = User.objects.create(username="ann", email="ann@example.com")
-    # With a session, the script would need the CSRF token that the guide leaves to its reader.
     opened._tell("Network.enable")
     opened._tell("Network.setExtraHTTPHeaders", headers={"Authorization": f"Token {Token.objects.create(user=ann)}"})
     return Tab(opened, stand_in, Order.objects.create(owner=ann, items=["tea"], amount=1000))
@@ -116,9 +116,37 @@ def test_an_old_tab_whose_intent_was_canceled_goes_to_the_order(tab):
     assert (tab.read_order_page(), tab.list_intents()) == ("canceled", [(1000, "canceled")])
 
 
-@pytest.mark.parametrize("fields", [{"status": "paid"}, {"amount": 0}], ids=["paid", "free"])
-def test_an_order_with_nothing_to_pay_is_shown_at_once(tab, fields):
-    Order.objects.update(**fields)
+def test_a_customer_with_a_session_pays(tab):
+    client = Client()
+    client.force_login(tab.order.owner)
+    tab.browser._tell("Network.setExtraHTTPHeaders", headers={})
+    tab.browser._tell("Network.setCookie", url=tab.browser.server, name="sessionid", value=client.session.session_key)
+    tab.open()
+    tab.pay("card")
+    assert tab.read_order_page() == "paid"
+
+
+def test_the_page_after_pay_follows_a_debit_that_fails_and_a_card_that_pays(tab):
+    def describe():
+        return tab.browser.ask("return describeOrder(arguments[0])", tab.fetch("GET"))
+
+    tab.open()
+    tab.pay("sepa")
+    assert (tab.read_order_page(), "processing" in describe()["text"]) == ("paying", True)
+    (intent,) = tab.stripe.all("payment_intent")
+    tab.stripe.advance(intent, "payment_failed")
+    assert describe()["next"] == "pay"
+    tab.stripe.confirm(intent, "card")
+    tab.stripe.faults["retrieve"] = [error(500)]
+    assert [describe()["next"], describe()] == ["ask", {"text": "Thank you. Your order is paid."}]
+
+
+@pytest.mark.parametrize("is_free", [False, True], ids=["paid", "free"])
+def test_an_order_with_nothing_to_pay_is_shown_at_once(tab, is_free):
+    if is_free:
+        Order.objects.update(amount=0)
+    else:
+        Payment.objects.create(order=tab.order, amount=1000, status="paid")
     tab.open()
     assert (tab.read_order_page(), tab.list_intents()) == ("paid", [])
 

@@ -7,6 +7,7 @@ from django.contrib.auth.models import User
 from django.db.models import F
 
 from example_project.storefront.models import Payment, Refund
+from tests.packages.extras.paying.shop import add_in_the_admin
 from tests.packages.extras.paying.storefront import load, run_task
 from tests.support.repository.walkthrough import REPOSITORY
 
@@ -33,8 +34,11 @@ class Store:
         body = self.browser.get(self.url).json()
         return body["status"], body["payment"]
 
-    def refund(self, seen, amount=1000):
-        body, headers = {"amount": amount, "seen": seen}, {"Idempotency-Key": str(uuid4())}
+    def book_transfer(self, amount=5000):
+        return add_in_the_admin(Payment, order=self.pk, amount=amount)
+
+    def refund(self, total, key=None):
+        body, headers = {"total": total}, {"Idempotency-Key": key or str(uuid4())}
         return self.browser.post(f"{self.url}refunds/", body, "application/json", headers=headers).status_code
 
     def charge(self, card, day=1):
@@ -44,7 +48,7 @@ class Store:
     def deliver(self):
         """Deliver the events that the guide subscribes to, the newest first."""
         page = REPOSITORY.joinpath("docs/how-to/stripe.md").read_text("utf-8")
-        subscribed = page.partition("## The webhook")[2].partition("Events come late")[0]
+        subscribed = page.partition("snapshot events:")[2].partition("Then make")[0]
         events = [event for event in self.stripe.take_events() if f"`{event['type']}`" in subscribed]
         assert events
         self.shop.deliver(events[::-1])

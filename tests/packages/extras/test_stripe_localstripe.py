@@ -1,7 +1,6 @@
-"""The guide to Stripe against localstripe, a fake that does not share the assumptions of our own stand-in.
+"""The storefront against localstripe, a fake that does not share the assumptions of our own stand-in.
 
-The recipes run unchanged. localstripe has no idempotency keys, so no answer is lost here. It has no disputes either, so
-``record_reversals``, which lists them, is left out.
+localstripe has no idempotency keys, so no answer is lost here. It has no disputes either, so their list is replaced.
 """
 
 from datetime import date, timedelta
@@ -16,7 +15,7 @@ from django.core import mail
 from django.db.models import F
 from django.test import Client
 
-from example_project.storefront.models import Invoice, Order, Payment, Refund
+from example_project.storefront.models import Order, Payment, Refund
 from tests.support.processes.localstripe import serve_localstripe
 
 from .bookshop_helpers import SECRET
@@ -51,8 +50,8 @@ class Store:
         body = self.browser.get(self.url).json()
         return body["status"], body["payment"]
 
-    def refund(self, seen, key=None):
-        body, headers = {"amount": 1000, "seen": seen}, {"Idempotency-Key": key or str(uuid4())}
+    def refund(self, total, key=None):
+        body, headers = {"total": total}, {"Idempotency-Key": key or str(uuid4())}
         return self.browser.post(f"{self.url}refunds/", body, "application/json", headers=headers).status_code
 
     def list_intents(self):
@@ -80,6 +79,7 @@ def localstripe():
 def store(shop, localstripe, monkeypatch):
     # The example can be imported only once, and its client has the address of our own stand-in.
     monkeypatch.setitem(load("account").STRIPE.client._requestor._options.base_addresses, "api", localstripe)
+    monkeypatch.setattr(load("account").STRIPE.client.v1.disputes, "list", lambda params: [])
     User.objects.update(is_staff=True, email="ann@example.com")
     return Store(shop.browser)
 
@@ -96,16 +96,16 @@ def test_an_event_that_localstripe_has_signed_marks_the_order_as_paid(store, loc
         endpoint = {"url": f"http://127.0.0.1:{server.server_port}/", "secret": SECRET}
         requests.post(f"{localstripe}/_config/webhooks/shop", json=endpoint).raise_for_status()
         store.pay(GOOD_CARD)
-        assert Order.objects.get().status == "open"
+        assert Order.objects.get().status == "paying"
         server.timeout = 60
         server.handle_request()
     assert (Order.objects.get().status, len(mail.outbox)) == ("paid", 1)
 
 
-def test_a_declined_card_leaves_the_order_open_with_its_intent(store):
+def test_a_declined_card_leaves_the_order_its_intent(store):
     with pytest.raises(stripe.CardError):
         store.pay(DECLINED_CARD)
-    assert (store.show(), store.press_pay().status_code) == (("open", "requires_payment_method"), 202)
+    assert (store.show(), store.press_pay().status_code) == (("paying", "requires_payment_method"), 202)
     assert store.list_intents() == [(3000, "requires_payment_method")]
 
 
@@ -128,21 +128,23 @@ def test_a_retry_and_an_old_form_refund_nothing_and_a_new_form_refunds_again(sto
     store.pay(GOOD_CARD)
     assert store.show() == ("paid", None)
     key = str(uuid4())
-    assert [store.refund(0, key), store.refund(0, key), store.refund(0), store.refund(1)] == [201, 201, 409, 201]
+    statuses = [store.refund(1000, key), store.refund(1000, key), store.refund(1000), store.refund(2000)]
+    assert statuses == [201, 201, 409, 201]
     at_stripe = [(each.metadata["shop_refund"], each.amount, each.status) for each in store.stripe.refunds.list()]
     assert sorted(at_stripe) == sorted(Refund.objects.values_list("id", "amount", "status"))
     assert [each[1:] for each in at_stripe] == [(1000, "succeeded")] * 2
 
 
-def test_an_invoice_is_open_after_a_decline_and_another_card_pays_it_once(store):
+def test_an_order_is_open_after_a_decline_and_another_saved_card_pays_it_once(store):
     customer = store.stripe.customers.create().id
-    invoice = Invoice.objects.create(amount=2000, customer=customer, payment_method=store.add_card(DECLINED_CARD))
+    declined, good = store.add_card(DECLINED_CARD), store.add_card(GOOD_CARD)
 
-    def collect(day):
-        status = load("collecting").collect(invoice_id=invoice.pk, day=date(2027, 1, day)).status
-        return status, Invoice.objects.get().status
+    def charge(card, day):
+        order = Order.objects.get()
+        arguments = {"order_id": order.pk, "day": date(2027, 1, day), "customer": customer, "card": card}
+        return load("saved_cards").charge_saved_card(**arguments).status, order.status
 
-    assert collect(1) == (402, "open")
-    Invoice.objects.update(payment_method=store.add_card(GOOD_CARD))
-    assert [collect(2), collect(2), collect(3)] == [(201, "paid"), (201, "paid"), (409, "paid")]
-    assert store.list_intents() == [(2000, "requires_payment_method"), (2000, "succeeded")]
+    assert charge(declined, 1) == (402, "open")
+    assert [charge(good, 2), charge(good, 2), charge(good, 3)] == [(201, "paid"), (201, "paid"), (409, "paid")]
+    # Unlike Stripe, localstripe names no intent in a decline, so the shop cannot cancel it.
+    assert store.list_intents() == [(3000, "requires_payment_method"), (3000, "succeeded")]

@@ -1,80 +1,169 @@
-"""The example's storefront while it is upgraded from 0.8.0, which had `collect` in its README."""
+"""A copy of the storefront of 0.9.0, with its rows and its unfinished operations, is upgraded to today's."""
 
+import json
+import os
 import subprocess
-from contextlib import contextmanager
-from datetime import date, timedelta
-from unittest.mock import patch
+import sys
 
 import pytest
-from django.db import connection
-from django.db.migrations.loader import MigrationLoader
 
-from django_idempotency import functions
-from django_idempotency.recovery.sweeping import load_operations
-from django_idempotency.testing import recover_operations
-from example_project.storefront.models import Invoice, Order, Payment
-from tests.support.repository.releases import RELEASES, ROOT
-from tests.support.repository.walkthrough import blocks_of
+from tests.support.repository.releases import RELEASES, ROOT, export
 
-from .paying.storefront import load, run_task
-from .storefront_helpers import list_refunds
+from .checkout_stand_in import CheckoutStandIn
 
 pytestmark = pytest.mark.full
 
+SETTINGS = """
+SECRET_KEY = "only-for-this-test"
+INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"]
+INSTALLED_APPS += ["example_project.storefront"]
+DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": {database!r}}}}}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+ROOT_URLCONF = "example_project.storefront.urls"
+STRIPE_API_KEY, STRIPE_WEBHOOK_SECRET, STRIPE_URL = "sk_test_none", "whsec_none", {url!r}
+CELERY_TASK_ALWAYS_EAGER = True
+"""
 
-def read_released(file):
-    return subprocess.check_output(["git", "show", f"{RELEASES['0.8.0']}:{file}"], cwd=ROOT, text=True)
+START = """
+import json
+from contextlib import suppress
+from datetime import date, timedelta
+import django
+django.setup()
+from django.contrib.auth.models import User
+from django.core.management import CommandError, call_command
+from django.db import connection
+from django_idempotency import IdempotencyError
+from django_idempotency.functions import once
+from django_idempotency.testing import recover_operations
+from example_project.storefront import models, refunds, saved_cards
+
+def add_order(pk, status="open", **payment):
+    owner, _ = User.objects.get_or_create(username="ann")
+    order = models.Order.objects.create(pk=pk, owner=owner, items=[], amount=pk * 1000, status=status)
+    if payment:
+        models.Payment.objects.create(order=order, status=payment["as_"], intent=payment["intent"])
+
+def migrate():
+    call_command("migrate", verbosity=0)
+"""
 
 
-@contextmanager
-def use_released(module, operation, code=None):
-    """Replace an operation by that of 0.8.0, in its module and in the registry."""
-    today = load(module)
-    released = {"__name__": today.__name__, "__package__": today.__package__}
-    with patch.dict(load_operations(), clear=True), patch.dict(functions._functions, clear=True):
-        exec(code or read_released(f"example_project/storefront/{module}.py"), released)
-        with patch.object(today, operation, released[operation]):
-            yield
+@pytest.fixture
+def stripe():
+    with CheckoutStandIn() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory):
+    return export(RELEASES["0.9.0"], tmp_path_factory.mktemp("released"))
+
+
+@pytest.fixture
+def run(tmp_path, stripe):
+    (tmp_path / "copied.py").write_text(SETTINGS.format(database=str(tmp_path / "shop.sqlite3"), url=stripe.url))
+    environment = os.environ | {"DJANGO_SETTINGS_MODULE": "copied", "no_proxy": "127.0.0.1"}
+
+    def run(code_base, script):
+        """Return what the script leaves in ``result``."""
+        command = [sys.executable, "-c", f"{START}\nresult = None\n{script}\nprint(json.dumps(result))"]
+        paths = {"PYTHONPATH": os.pathsep.join([str(code_base), str(tmp_path)])}
+        ended = subprocess.run(
+            command, cwd=tmp_path, env=environment | paths, capture_output=True, text=True, check=False
+        )
+        assert ended.returncode == 0, ended.stderr
+        return json.loads(ended.stdout.splitlines()[-1])
+
+    return run
+
+
+FILL = """
+migrate()
+add_order(1)
+add_order(2, "canceled")
+add_order(3, "paid")
+add_order(4, "paid", as_="booked", intent="pi_4")
+add_order(5, "open", as_="booked", intent="pi_5")  # after a stale save
+add_order(6, "paid", as_="disputed", intent="pi_6")
+add_order(7, "open", as_="open", intent="pi_7")
+for debt in ["Order 1", "Order 1", "Order 99", "Invoice 2"]:
+    models.CardTry.objects.create(debt=debt, card="card")
+models.Invoice.objects.create(amount=70)
+"""
+
+READ = """
+migrate()
+result = {
+    "orders": [order.status for order in models.Order.objects.order_by("pk")],
+    "payments": list(models.Payment.objects.order_by("order").values_list("amount", "intent", "is_disputed")),
+    "tries": list(models.CardTry.objects.values_list("order", flat=True)),
+    "invoices": connection.cursor().execute("SELECT amount FROM storefront_invoice").fetchall(),
+}
+"""
+
+
+def test_each_paid_or_paying_order_gets_its_payment_and_invoices_keep_their_table(run, released):
+    run(released, FILL)
+    assert run(ROOT, READ) == {
+        "orders": ["open", "canceled", "paid", "paid", "paid", "paid", "paying"],
+        "payments": [
+            [3000, "", False],
+            [4000, "pi_4", False],
+            [5000, "pi_5", False],
+            [6000, "pi_6", True],
+            [7000, "pi_7", False],
+        ],
+        "tries": [1, 1],
+        "invoices": [[70]],
+    }
+
+
+@pytest.mark.parametrize(
+    ("make", "settle", "words"),
+    [
+        ("models.Invoice.objects.create(pk=7, amount=70, status='paying')", "Invoice", "The invoices [7]"),
+        ("add_order(7, 'paid', as_='open', intent='pi_7')", "Payment", "The orders [7]"),
+    ],
+    ids=["invoice", "marked order"],
+)
+def test_the_migration_waits_for_a_payment_that_the_new_code_would_lose(run, released, make, settle, words):
+    run(released, f"migrate()\n{make}")
+    assert words in run(ROOT, "try:\n    migrate()\nexcept CommandError as error:\n    result = str(error)")
+    run(released, f"add_order(8)\nmodels.{settle}.objects.all().delete()")
+    assert run(ROOT, "migrate()\nresult = models.Order.objects.get(pk=8).status") == "open"
+
+
+BEGIN = """
+migrate()
+for pk, card in enumerate(["card", "declined", "sepa"], 1):
+    add_order(pk)
+    with suppress(IdempotencyError):
+        saved_cards.charge_saved_card(order_id=pk, day=date(2027, 1, 1), customer="cus_1", card=card)
+add_order(4, "paid", as_="booked", intent={intent!r})
+with suppress(IdempotencyError):
+    once(key="{{order_id}}", name="refund")(refunds.refund)(order_id=4, amount=1000, seen=0)
+"""
+
+FINISH = """
+migrate()
+result = {
+    "answers": sorted(answer.status for answer in recover_operations(after=timedelta(minutes=5))),
+    "orders": [order.status for order in models.Order.objects.order_by("pk")],
+    "refunds": list(models.Refund.objects.values_list("amount", "status")),
+}
+"""
 
 
 @pytest.mark.parametrize("fault", ["lost request", "lost answer"])
-@pytest.mark.parametrize(("card", "status"), [("card", "paid"), ("declined", "open"), ("sepa", "paying")])
-def test_an_invoice_that_0_8_0_began_to_collect_is_finished(shop, settings, monkeypatch, fault, card, status):
-    settings.STRIPE_API_KEY = "sk_test_none"
-    monkeypatch.setattr("django_idempotency.stripe.Stripe", lambda key: load("account").STRIPE)
-    (code,) = (block.text for block in blocks_of(read_released("README.md")) if "@operation" in block.text)
-    invoice = Invoice.objects.create(amount=1000, customer="cus_1", payment_method=card)
-    shop.stripe.faults["payment_intent"] = [fault]
-    with use_released("collecting", "collect", code):
-        assert run_task(load("collecting").collect, invoice_id=invoice.pk, day=date(2027, 1, 1)).status_code == 503
-    recover_operations(after=timedelta(minutes=5))
-    assert (Invoice.objects.get().status, len(shop.stripe.all("payment_intent"))) == (status, 1)
-
-
-@pytest.mark.parametrize("fault", ["lost request", "lost answer"])
-@pytest.mark.parametrize(("card", "status"), [("card", 201), ("declined", 402), ("sepa", 202)])
-def test_a_charge_of_a_saved_card_that_0_8_0_began_is_finished(store, fault, card, status):
-    store.stripe.faults["payment_intent"] = [fault]
-    with use_released("saved_cards", "charge_saved_card"):
-        assert store.charge(card) == 503
-    assert [answer.status for answer in recover_operations(after=timedelta(minutes=5))] == [status]
-    assert (len(store.intents), Order.objects.get().status) == (1, "paid" if card == "card" else "open")
-
-
-@pytest.mark.parametrize("fault", ["lost request", "lost answer"])
-def test_a_refund_that_0_8_0_began_is_finished(paid, fault):
-    paid.stripe.faults["refund"] = [fault]
-    with use_released("refunds", "refund"):
-        assert paid.refund(seen=0) == 503
-    recover_operations(after=timedelta(minutes=5))
-    assert (list_refunds(), len(paid.stripe.all("refund"))) == ([(1000, "pending")], 1)
-
-
-def test_the_models_of_0_8_0_still_write_after_the_migration(shop):
-    released = MigrationLoader(connection).project_state(("storefront", "0001_initial")).apps.all_models["storefront"]
-    order = released["order"].objects.create(owner_id=shop.user.pk, items=["tea"], amount=1000)
-    released["payment"].objects.create(order=order)
-    released["refund"].objects.create(id="first", order=order, amount=100)
-    released["invoice"].objects.create(amount=1000, customer="cus_1")
-    assert list(Payment.objects.values_list("is_processing", "order__is_invoice")) == [(False, False)]
-    assert (list_refunds(), Invoice.objects.count()) == ([(100, "sending")], 1)
+def test_charges_and_a_refund_that_0_9_0_began_are_finished(run, released, stripe, fault):
+    _, paid = stripe.create_payment_intent({"amount": 4000, "confirm": True, "confirmation_token": "card"})
+    stripe.faults = {"payment_intent": [fault] * 3, "refund": [fault]}
+    run(released, BEGIN.format(intent=paid["id"]))
+    assert run(ROOT, FINISH) == {
+        "answers": [201, 202, 202, 402],
+        "orders": ["paid", "open", "paying", "paid"],
+        "refunds": [[1000, "pending"]],
+    }
+    intents = sorted(intent["status"] for intent in stripe.all("payment_intent"))
+    assert (intents, len(stripe.all("refund"))) == (["canceled", "processing", "succeeded", "succeeded"], 1)

@@ -1,17 +1,18 @@
-"""A page with the script of docs/how-to/stripe.md, as it is printed there, and the example's storefront behind it."""
+"""A page with the script of the example's storefront, and that app behind it."""
 
 from __future__ import annotations
 
 import socket
+from importlib.resources import files
 
 from django.http import HttpResponse
+from django.middleware.csrf import get_token
 from django.shortcuts import get_object_or_404
 from django.urls import include, path
 from django.views.decorators.csrf import csrf_exempt
 
 from example_project.storefront.models import Order
 from example_project.storefront.views import OrderViewSet
-from tests.support.repository.recipes import find_recipe
 
 # The test plays Stripe: it reads `window.confirmation`, and answers it.
 STRIPE_JS = """
@@ -29,14 +30,15 @@ const stripe = {
     }),
 };
 """
+PAY_JS = files("example_project.storefront").joinpath("static/storefront/pay.js").read_text("utf-8")
 
 
 def checkout(request, pk):
     order = get_object_or_404(Order, pk=pk)
-    script = find_recipe("stripe.md", "function showPayButton", language="js")
     return HttpResponse(f"""<!doctype html><title>Pay</title>
         <div id="payment"></div><button id="pay">Pay</button><p id="message"></p>
-        <script>{STRIPE_JS}{script}
+        <input type="hidden" name="csrfmiddlewaretoken" value="{get_token(request)}">
+        <script>{STRIPE_JS}{PAY_JS}
         showPayButton(stripe, {{ id: {order.pk}, amount: {order.amount} }});
         </script>""")
 
@@ -55,7 +57,7 @@ def proxy(request, pk):
 
 urlpatterns = [
     path("checkout/<int:pk>/", checkout),
-    path("orders/<int:pk>/", lambda request, pk: HttpResponse("<!doctype html><title>Your order</title>")),
+    path("orders/<int:pk>/", lambda request, pk: HttpResponse(f"<!doctype html><script>{PAY_JS}</script>")),
     path("shop/orders/<pk>/pay/", proxy),
     path("shop/", include("example_project.storefront.urls")),
 ]

@@ -1,8 +1,7 @@
-"""The guide to Stripe, which prints the code of the example's storefront."""
+"""The example's storefront, which the guide to Stripe has its readers copy."""
 
 from datetime import date, timedelta
 from importlib import import_module
-from types import SimpleNamespace
 
 from django.db import transaction
 from django.db.models import F
@@ -45,36 +44,25 @@ class PayButton(Storefront):
     def place_order(self, owner):
         return Order.objects.create(owner=owner, items=["tea", "tea"], amount=2000)
 
-    def read_status(self, order):
-        return "paying" if Payment.objects.filter(status="open").exists() else super().read_status(order)
-
     def press(self, browser, order, key, token):
-        """The payment method is chosen afterwards, in the tab. After a 409, the page shows the new amount."""
-        url = f"/shop/orders/{order.pk}/pay/"
-        response = browser.post(url, {"amount": order.amount}, "application/json")
-        if response.status_code == 409 and order.amount != self.read_price(order):
-            order.amount = self.read_price(order)
-            return browser.post(url, {"amount": order.amount}, "application/json")
-        return response
+        """The payment method is chosen afterwards, in the tab."""
+        return browser.post(f"/shop/orders/{order.pk}/pay/", {"amount": order.amount}, "application/json")
+
+    def change_the_cart(self, visit):
+        cart = {"items": visit.random.choice(CARTS)}
+        response = visit.browser.put(f"/shop/orders/{visit.order.pk}/", cart, "application/json")
+        assert response.status_code in (204, 409, 503)
 
     def list_own_actions(self, visit):
-        url = f"/shop/orders/{visit.order.pk}/"
-
-        def change_the_cart():
-            response = visit.browser.put(url, {"items": visit.random.choice(CARTS)}, "application/json")
-            assert response.status_code in (204, 409, 503)
-            if visit.random.random() < 0.7:  # Otherwise the tab still shows the old amount.
-                look_at_the_order()
-
         def look_at_the_order():
-            visit.order.amount = visit.browser.get(url).json()["amount"]
+            assert visit.browser.get(f"/shop/orders/{visit.order.pk}/").status_code == 200
 
         def die_before_the_commit():
             with transaction.atomic():
-                self.press(visit.browser, visit.order, None, None)
+                self.press(visit.browser, self.show(visit.order), None, None)
                 transaction.set_rollback(True)
 
-        return {change_the_cart: 3, look_at_the_order: 1, die_before_the_commit: 1}
+        return {look_at_the_order: 1, die_before_the_commit: 1}
 
 
 class TwoWays(PayButton):
@@ -105,21 +93,19 @@ class TwoWays(PayButton):
 
 class Refunds(Storefront, RefundDesk):
     def place_order(self, owner):
-        order = Order.objects.create(owner=owner, items=["tea"] * 5, amount=5000, status="paid")
+        order = Order.objects.create(owner=owner, items=["tea"] * 5, amount=5000)
         intent = self.bank.server.add("payment_intent", {"amount": 5000, "metadata": {}})
         self.bank.server.advance(intent, "succeeded")
-        Payment.objects.create(order=order, intent=intent["id"], status="booked")
+        Payment.objects.create(order=order, amount=5000, intent=intent["id"], status="paid")
         return order
 
     def read_page(self, browser, order):
         """Read the rows, not the view: its GET asks Stripe, and would hide what the webhook and the job have missed."""
         return list(order.refunds.values_list("amount", "status"))
 
-    def press(self, browser, order, key, page):
-        body = {"amount": self.amount, "seen": sum(status != "sending" for _, status in page)}
-        return browser.post(
-            f"/shop/orders/{order.pk}/refunds/", body, "application/json", headers={"Idempotency-Key": key}
-        )
+    def press(self, browser, order, key, total):
+        url = f"/shop/orders/{order.pk}/refunds/"
+        return browser.post(url, {"total": total}, "application/json", headers={"Idempotency-Key": key})
 
     def list_own_actions(self, visit):
         def open_the_page():
@@ -137,15 +123,15 @@ def two_ways_to_pay(project):
 
 
 def two_ways_with_a_guard_each(project):
-    """The task looks only at its own attempts, as `collect` would beside a Pay button."""
-    payments = load("payments")
+    """The task forgets an intent of the Pay button, which a tab can still confirm."""
+    saved_cards = load("saved_cards")
+    begin = saved_cards.begin
 
-    def can_begin(order):
-        Payment.objects.filter(status="open").exclude(intent="").delete()
-        return payments.can_begin(order)
+    def forget_and_begin(order_id, card):
+        Payment.objects.filter(status="paying").exclude(intent="").delete()
+        return begin(order_id, card)
 
-    unshared = SimpleNamespace(**vars(payments) | {"can_begin": can_begin})
-    project.monkeypatch.setattr(load("saved_cards"), "payments", unshared)
+    project.monkeypatch.setattr(saved_cards, "begin", forget_and_begin)
     return two_ways_to_pay(project)
 
 
@@ -154,5 +140,5 @@ def partial_refunds(project):
 
 
 RECIPES = [pay_button, two_ways_to_pay, partial_refunds]
-FAILING = [(two_ways_with_a_guard_each, None, MovedTwice)]
-PLAYED = {("docs/how-to/stripe.md", "shop.refund"), ("docs/how-to/stripe.md", "shop.charge_saved_card")}
+FAILING = [(two_ways_with_a_guard_each, MovedTwice)]
+PLAYED = set()
