@@ -67,6 +67,11 @@ class Findings:
             yield f"  and {number:,} more: {kind}"
         if charges.lines_without_value:
             yield f"  {self._name_lines(charges.lines_without_value)}: {_NO_VALUE}"
+        yield from self._describe_rows()
+
+    def _describe_rows(self) -> Iterator[str]:
+        """Say how the export was read, and what was left out."""
+        charges = self.charges
         if charges.failed_rows:
             yield f"Not counted as charges: {number_of(charges.failed_rows, 'failed row')}."
         if charges.rows_without_payment:
