@@ -200,12 +200,19 @@ def test_a_refund_of_more_than_was_paid_is_refused(shop):
 
 
 def test_an_outage_gives_up_the_transfer_but_not_the_refund_that_undoes_the_charge(shop, stand_in):
-    stand_in.faults = {"transfer": [error(401)], "refund": [error(401)] * 2}
+    stand_in.faults = {"transfer": [error(429)], "refund": [error(429)] * 2}
     assert buy_from("acct_open")(shop).status_code == 503
     for _ in range(3):
         shop.sweep(after=timedelta(days=2))
     shop.deliver(shop.settle())
     shop.assert_books_agree(paid=1000, refunded=1000)
+
+
+def test_a_forbidden_refund_whose_operation_expects_no_decline_needs_review(shop, stand_in):
+    stand_in.faults["refund"] = [error(403)]
+    assert buy_from("acct_closed")(shop).status_code == 503
+    shop.sweep(after=timedelta(minutes=6))
+    assert (claims_in_flight("default").filter(needs_review()).count(), stand_in.all("refund")) == (1, [])
 
 
 def test_a_saved_500_without_a_transfer_needs_review_and_refunds_nothing(shop, stand_in):
