@@ -8,7 +8,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from math import inf
 from typing import Any
 from uuid import UUID, uuid5
@@ -63,7 +62,7 @@ from .hold_reasons import (
     build_reason,
     name_step,
 )
-from .late_writes import fail_in_development, log_late_write
+from .late_writes import LateWrites
 from .open_calls import wait_before_retry, wait_for_sweeper
 from .other_databases import OtherDatabases
 
@@ -460,13 +459,13 @@ class PhasedClaim(Claim):
 
     def watch_rest_of_view(self) -> None:
         """Call this when the operation has returned. Its ``on_commit`` hooks have run by then."""
-        self.writes = Writes(in_transaction=())
-        self.after_end.append(partial(log_late_write, self.writes, self.row.scope))
+        self.writes = LateWrites(self.row.scope)
+        self.after_end.append(self.writes.log_effect)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         sealed = super().finish(result)
-        if self.writes:
-            fail_in_development(self.writes, self.row.scope)
+        if isinstance(self.writes, LateWrites):
+            self.writes.fail_in_development()
         return sealed
 
     def abandon(self, error: BaseException | None = None) -> None:

@@ -10,6 +10,7 @@ from django.conf import settings
 from ..core.scope import endpoint_of
 from ..internals.django.testing import within_test_environment
 from ..notices import warn_once
+from ..transactions.statements import ANY_TABLE
 from ..transactions.writes import Writes
 from .hold_reasons import MisusedOperation
 
@@ -23,13 +24,25 @@ _MESSAGE = (
 )
 
 
-def log_late_write(writes: Writes, scope: str) -> None:
-    if effect := writes.describe_seen_effect():
-        endpoint = endpoint_of(scope)
-        warn_once(endpoint, _MESSAGE, endpoint, effect)
+class LateWrites(Writes):
+    """Watches from the end of an operation to the end of its view's handler."""
 
+    def __init__(self, scope: str) -> None:
+        super().__init__(in_transaction=())
+        self._endpoint = endpoint_of(scope)
 
-def fail_in_development(writes: Writes, scope: str) -> None:
-    """In production, the client must get its recorded response, because the operation has had its effect."""
-    if (settings.DEBUG or within_test_environment()) and (effect := writes.describe_seen_effect()):
-        raise MisusedOperation(_MESSAGE % (endpoint_of(scope), effect))
+    def log_effect(self) -> None:
+        if effect := self._describe_effect():
+            warn_once(self._endpoint, _MESSAGE, self._endpoint, effect)
+
+    def fail_in_development(self) -> None:
+        """In production, the client must get its recorded response, because the operation has had its effect."""
+        if (settings.DEBUG or within_test_environment()) and (effect := self._describe_effect()):
+            raise MisusedOperation(_MESSAGE % (self._endpoint, effect))
+
+    def _describe_effect(self) -> str | None:
+        self._read()
+        for log in self._logs.values():
+            if table := log.changes.effect_table:
+                return "wrote to the database" if table == ANY_TABLE else f"wrote to the table {table}"
+        return "sent a task" if self._has_other_effect else None

@@ -55,14 +55,9 @@ class Written(Enum):
 class _Changes:
     """What the statements on one connection have left behind."""
 
-    effect_table: str | None = None
-    """The first table of the project that the handler has written to."""
+    effect_table: str | None = None  # The first table of the project that the handler has written to.
     incidental_tables: frozenset[str] = frozenset()
     called_names: frozenset[str] = frozenset()
-
-    @property
-    def has_effect(self) -> bool:
-        return self.effect_table is not None
 
 
 class _Log:
@@ -85,7 +80,7 @@ class _Log:
         for statement in parts:
             if savepoint := statements.read_savepoint(statement):
                 self._follow(savepoint)
-            elif not (self.changes.has_effect and by_handler):
+            elif not (self.changes.effect_table and by_handler):
                 has_no_row = rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement)
                 if not has_no_row:
                     self._note(statement, by_handler)
@@ -247,15 +242,7 @@ class Writes(db.TransparentWrapper):
         """Return whether the handler has had an effect outside the transactions."""
         self._read()
         outside = [log for connection, log in self._logs.items() if connection not in self._transactions]
-        return self._has_other_effect or any(log.changes.has_effect or log.has_called_routine() for log in outside)
-
-    def describe_seen_effect(self) -> str | None:
-        """Say what the handler has done, as far as its statements and messages show. This sends no query."""
-        self._read()
-        for log in self._logs.values():
-            if table := log.changes.effect_table:
-                return "wrote to the database" if table == statements.ANY_TABLE else f"wrote to the table {table}"
-        return "sent a task" if self._has_other_effect else None
+        return self._has_other_effect or any(log.changes.effect_table or log.has_called_routine() for log in outside)
 
     def follow_handler(self) -> bool:
         """Return whether a table of the project has been written to after the handler."""
@@ -266,7 +253,7 @@ class Writes(db.TransparentWrapper):
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)
         has_hook = has_new_hooks(transaction.connection, transaction.hooks)
-        if log.changes.has_effect or (has_hook and (self._is_in_handler or transaction.has_hook_of_handler)):
+        if log.changes.effect_table or (has_hook and (self._is_in_handler or transaction.has_hook_of_handler)):
             return Written.EFFECT
         unseen = transaction.ask_server(log)
         if unseen is Written.NOTHING and (has_hook or log.changes.incidental_tables):
@@ -283,7 +270,7 @@ class Writes(db.TransparentWrapper):
         """Return whether the statements alone show a write that waits for the COMMIT."""
         self._read()
         changes = [self._log_of(each.connection).changes for each in self._find_intact()]
-        return any(each.has_effect or each.incidental_tables for each in changes)
+        return any(each.effect_table or each.incidental_tables for each in changes)
 
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]
