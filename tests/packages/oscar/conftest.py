@@ -2,5 +2,7 @@
 
 from django.conf import settings
 
-if "oscar.config.Shop" not in settings.INSTALLED_APPS:
+if "oscar.config.Shop" in settings.INSTALLED_APPS:
+    from .fixtures import database, enter, shop, visit  # noqa: F401
+else:
     collect_ignore_glob = ["test_*.py"]

@@ -1,23 +1,26 @@
-"""A shop of django-oscar, with the settings that docs/how-to/existing-checkout.md adds."""
+"""A shop of django-oscar, with example_project/oscar_checkout as its checkout."""
 
 import environ
 import oscar
 from oscar.defaults import *  # noqa: F403
 
 from example_project.demo.postgres import database_url
-from tests.support.repository.recipes import find_recipe
 
 ALLOWED_HOSTS = ["testserver"]
 DATABASES = {"default": environ.Env.db_url_config(database_url())}
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 HAYSTACK_CONNECTIONS = {"default": {"ENGINE": "haystack.backends.simple_backend.SimpleEngine"}}
 HAYSTACK_SIGNAL_PROCESSOR = "haystack.signals.BaseSignalProcessor"
-INSTALLED_APPS = [app for app in oscar.INSTALLED_APPS if app != "sorl.thumbnail"]
+INSTALLED_APPS = [
+    *(app for app in oscar.INSTALLED_APPS if not app.startswith(("sorl.thumbnail", "oscar.apps.checkout"))),
+    "example_project.oscar_checkout.apps.CheckoutConfig",
+    "django_idempotency",
+]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
     "django.contrib.messages.middleware.MessageMiddleware",
-    "oscar.apps.basket.middleware.BasketMiddleware",
+    "example_project.oscar_checkout.middleware.BasketMiddleware",
 ]
 OSCAR_ALLOW_ANON_CHECKOUT = True
 OSCAR_INITIAL_ORDER_STATUS = "Pending"
@@ -43,5 +46,3 @@ TEMPLATES = [
         },
     }
 ]
-
-exec(find_recipe("existing-checkout.md", "# settings.py"))

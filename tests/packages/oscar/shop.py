@@ -1,10 +1,9 @@
-"""An Oscar shop with the guide's code. Each request, task and sweep runs in a fork, which a test can kill."""
+"""An Oscar shop with the example's checkout. Each request, task and sweep runs in a fork, which a test can kill."""
 
 import gc
 import os
 import re
 import signal
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -17,11 +16,12 @@ from types import ModuleType
 from unittest.mock import patch
 from uuid import uuid4
 
-import stripe
 from celery import current_app
 from celery.app.trace import build_tracer
 from django.apps import apps
+from django.contrib import admin
 from django.contrib.auth.models import User
+from django.contrib.messages import get_messages
 from django.core.management import call_command
 from django.db import connection
 from django.http import HttpResponse
@@ -31,11 +31,13 @@ from django.utils import timezone
 from oscar.apps.basket.models import Basket
 from oscar.apps.catalogue.models import Product, ProductClass
 from oscar.apps.checkout.views import PaymentDetailsView
-from oscar.apps.order.models import Order
+from oscar.apps.order.models import Order, PaymentEventType
 from oscar.apps.partner.models import Partner
+from oscar.apps.payment.models import SourceType
 
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.testing.sending import send_in_workers
+from example_project.oscar_checkout.account import intents
 from tests.support.repository.recipes import find_recipe
 
 GUIDE = "existing-checkout.md"
@@ -46,15 +48,6 @@ PRICES = {"EUR": (Decimal("19.99"), 1999), "JPY": (Decimal(2000), 2000), "CHF": 
 
 class WrongCharges(AssertionError):
     """A charge has no order, or another amount than its order, or a basket has two."""
-
-
-def paste(name, words, stand_in):
-    module = sys.modules[f"checkout.{name}"] = ModuleType(f"checkout.{name}")
-    module.__package__ = "checkout"
-    sys.modules.setdefault("checkout", ModuleType("checkout"))
-    with patch("stripe.StripeClient", partial(stripe.StripeClient, base_addresses={"api": stand_in.url})):
-        exec(find_recipe(GUIDE, words), vars(module))
-    return module
 
 
 def read_capture_method():
@@ -85,6 +78,7 @@ def make_urls(view):
     urls.urlpatterns = [
         path("checkout/preview/", view.as_view(preview=True)),
         path("wallet/<int:pk>/", make_wallet_view(view).as_view(preview=True)),
+        path("admin/", admin.site.urls),
         path("i18n/", include("django.conf.urls.i18n")),
         path("", include(apps.get_app_config("oscar").urls[0])),
     ]
@@ -143,6 +137,77 @@ def is_a_lock_awaited():
         return cursor.fetchone() is not None
 
 
+def run_beside(other, owner, name, act):
+    """Call ``act``. When it reaches that method, ``other`` runs on its own connection, until it ends or is blocked."""
+    method = getattr(owner, name)
+    runs = []
+
+    def run_other():
+        try:
+            return other()
+        finally:
+            connection.close()
+
+    def call_slowly(*args, **kwargs):
+        if not runs:
+            runs.append(None)  # The other may call the method too.
+            runs.append(pool.submit(run_other))
+            while not runs[1].done() and not is_a_lock_awaited():
+                time.sleep(0.01)
+        return method(*args, **kwargs)
+
+    with ThreadPoolExecutor() as pool, patch.object(owner, name, call_slowly):
+        act()
+    return runs[1].result()
+
+
+def make_product(price, currency):
+    kind, _ = ProductClass.objects.get_or_create(name="Book", requires_shipping=False)
+    partner, _ = Partner.objects.get_or_create(name="Publisher")
+    product = Product.objects.create(product_class=kind, title="A book")
+    product.stockrecords.create(
+        partner=partner, partner_sku=uuid4().hex, price=price, price_currency=currency, num_in_stock=9
+    )
+    return product
+
+
+def send_as_staff(url, **fields):
+    """Send a form, and return the message that staff get."""
+    browser = Client()
+    browser.force_login(User.objects.create(username=uuid4().hex, is_staff=True, is_superuser=True))
+    [message] = get_messages(browser.post(url, fields).wsgi_request)
+    return message
+
+
+def add_event_in_the_dashboard(order, name="Paid"):
+    kind, _ = PaymentEventType.objects.get_or_create(name=name)
+    fields = {"order_action": "create_order_payment_event", "payment_event_type": kind.code}
+    return send_as_staff(f"/dashboard/orders/{order.number}/", amount=order.total_incl_tax, **fields)
+
+
+def add_source_in_the_admin(order):
+    kind, _ = SourceType.objects.get_or_create(name="Transfer")
+    amounts = {"amount_allocated": 0, "amount_debited": order.total_incl_tax, "amount_refunded": 0}
+    fields = {"order": order.pk, "source_type": kind.pk, "currency": order.currency}
+    return send_as_staff("/admin/payment/source/add/", **fields, **amounts)
+
+
+def add_debit_in_the_admin(order):
+    fields = {"source": order.sources.first().pk, "txn_type": "Debit", "amount": order.total_incl_tax}
+    return send_as_staff("/admin/payment/transaction/add/", **fields)
+
+
+def list_errors(caplog):
+    return [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+
+
+def let_pauses_run_out():
+    past = timezone.now() - timedelta(seconds=1)
+    IdempotencyKey.objects.exclude(state="sealed").update(lease_expires_at=past)
+    StagedTask.objects.filter(expected_at=None).update(due_at=past)
+    StagedTask.objects.exclude(resend_at=None).update(resend_at=past)
+
+
 class Visit:
     """A customer with one product in the basket, on the preview page."""
 
@@ -157,22 +222,17 @@ class Visit:
         self.basket = Basket.open.get(owner=self.user)
         self.orders = Order.objects.filter(user=self.user)
         self.page = PREVIEW
+        self.shown = f"{self.price:.2f} {currency}"
 
     def make_product(self):
-        kind, _ = ProductClass.objects.get_or_create(name="Book", requires_shipping=False)
-        partner, _ = Partner.objects.get_or_create(name="Publisher")
-        product = Product.objects.create(product_class=kind, title="A book")
-        product.stockrecords.create(
-            partner=partner, partner_sku=uuid4().hex, price=self.price, price_currency=self.currency, num_in_stock=9
-        )
-        return product
+        return make_product(self.price, self.currency)
 
     def leave_for_a_wallet(self):
         self.basket.freeze()
         self.page = f"/wallet/{self.basket.pk}/"
 
     def post(self, token):
-        return self.browser.post(self.page, {"action": "place_order", "token": token})
+        return self.browser.post(self.page, {"action": "place_order", "token": token, "amount": self.shown})
 
     def press(self, token="card", kill=""):
         return run_in_fork(partial(self.post, token), kill)
@@ -197,35 +257,14 @@ class Visit:
 
     def press_during(self, other_tab):
         """While Stripe is asked, the other tab runs until it ends or waits for the basket."""
-        intents = sys.modules["checkout.views"].intents
-        create = intents.create
-        runs = []
-
-        def run_other_tab():
-            try:
-                other_tab()
-            finally:
-                connection.close()
-
-        def create_slowly(params):
-            runs.append(pool.submit(run_other_tab))
-            while not runs[0].done() and not is_a_lock_awaited():
-                time.sleep(0.01)
-            return create(params)
-
-        with ThreadPoolExecutor() as pool, patch.object(intents, "create", create_slowly):
-            self.post("card")
-        runs[0].result()
+        run_beside(other_tab, intents, "create", partial(self.post, "card"))
 
     def run_tasks(self, kill=""):
         run_in_fork(work, kill)
 
     def settle(self):
         """Let leases and pauses run out, and run the sweeper and a worker."""
-        past = timezone.now() - timedelta(seconds=1)
-        IdempotencyKey.objects.exclude(state="sealed").update(lease_expires_at=past)
-        StagedTask.objects.filter(expected_at=None).update(due_at=past)
-        StagedTask.objects.exclude(resend_at=None).update(resend_at=past)
+        let_pauses_run_out()
         run_in_fork(sweep_and_work)
 
     def list_intents(self, status):

@@ -5,7 +5,7 @@ version 2023-08-16: a confirmation needs a ``return_url`` unless redirects are f
 From https://github.com/Automattic/woocommerce-payments/pull/11446: a token carries the ``captureMethod`` of its page,
 and a confirmation with another ``capture_method`` is refused.
 
-Assumed: a debit with a later capture gets 400.
+Assumed: a debit with a later capture gets 400, and an approval in an app makes a hold.
 """
 
 from tests.packages.extras.stripe_stand_in import StandIn, error
@@ -26,6 +26,10 @@ class StandInWithHolds(StandIn):
         if status == 200:
             body["currency"] = params["currency"]
         return status, body
+
+    def advance(self, intent, status):
+        is_approval = (intent["status"], status) == ("requires_action", "succeeded")
+        super().advance(intent, "requires_capture" if is_approval else status)
 
     def create_capture(self, params):
         if self.objects[params["id"]]["status"] != "requires_capture":

@@ -1,40 +1,23 @@
-"""docs/how-to/existing-checkout.md in a real Oscar shop: each charge has its order, and no basket has two."""
+"""example_project/oscar_checkout in a real Oscar shop: each charge has its order, and no basket has two."""
 
-import sys
-from collections import Counter
 from datetime import timedelta
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
-from celery import Celery
-from django.apps import apps
-from django.db import connection
-from django.test import Client, override_settings
-from django.test.utils import setup_databases, teardown_databases
 from django.utils import timezone
 from oscar.apps.basket.models import Basket
-from oscar.apps.order.models import Order
 from stripe import StripeClient
 
 from django_idempotency.models import StagedTask
+from django_idempotency.outbox import stage
+from example_project.oscar_checkout import tasks, views
+from example_project.oscar_checkout.account import intents
+from example_project.oscar_checkout.reports import find_unpaid_orders
 from tests.packages.extras.stripe_stand_in import error
 from tests.support.processes.localstripe import serve_localstripe
-from tests.support.repository.recipes import find_recipe
 
-from .shop import (
-    GUIDE,
-    PREVIEW,
-    Visit,
-    WrongCharges,
-    make_urls,
-    paste,
-    read_capture_method,
-    run_in_fork,
-    sweep_and_work,
-    work,
-)
-from .stand_in import StandInWithHolds
+from .shop import PREVIEW, WrongCharges, list_errors, run_in_fork, work
 
 VIEW = "oscar.apps.checkout.views.PaymentDetailsView"
 AUTHORIZE = "stripe.PaymentIntentService.create"
@@ -43,7 +26,7 @@ SEND_MAIL = f"{VIEW}.send_order_placed_email"
 STEPS_OF_THE_REQUEST = [
     f"{VIEW}.freeze_basket",
     AUTHORIZE,
-    "checkout.views.stage",
+    "example_project.oscar_checkout.views.stage",
     PLACE_ORDER,
     "oscar.apps.basket.models.Basket.submit",
     SEND_MAIL,
@@ -53,7 +36,11 @@ STEPS_OF_THE_TASK = [
     "stripe.PaymentIntentService.capture",
     "oscar.apps.payment.models.Source.debit",
 ]
-AFTER_THE_COMMIT = ["before_hooks", "after_sent", "after checkout.views.PaymentDetailsView.submit"]
+AFTER_THE_COMMIT = [
+    "before_hooks",
+    "after_sent",
+    "after example_project.oscar_checkout.views.PaymentDetailsView.submit",
+]
 OUTAGE = error(503, type="api_error")
 
 
@@ -61,71 +48,8 @@ def around(steps):
     return [f"{moment} {step}" for step in steps for moment in ("before", "after")]
 
 
-@pytest.fixture(scope="module")
-def database(django_test_environment, django_db_blocker):
-    """One for all tests, each with its own customer. To migrate or empty Oscar's tables takes much longer."""
-    labels = [app.label for app in apps.get_app_configs() if app.name != "django_idempotency"]
-    with django_db_blocker.unblock():
-        with override_settings(MIGRATION_MODULES=dict.fromkeys(labels)):
-            databases = setup_databases(verbosity=0, interactive=False, serialized_aliases=[])
-        yield
-        teardown_databases(databases, verbosity=0)
-
-
-@pytest.fixture(scope="module")
-def shop(database, tmp_path_factory):
-    queue = tmp_path_factory.mktemp("queue")  # The broker is a folder, which all forks share.
-    folders = {"data_folder_in": queue, "data_folder_out": queue, "control_folder": tmp_path_factory.mktemp("control")}
-    Celery(broker="filesystem://", broker_transport_options=folders, fixups=[]).set_default()
-    with StandInWithHolds() as stripe, override_settings(MEDIA_ROOT=tmp_path_factory.mktemp("media")):
-        stripe.capture_method_of_the_page = read_capture_method()
-        shop = SimpleNamespace(
-            queue=queue,
-            stripe=stripe,
-            tasks=paste("tasks", "# checkout/tasks.py", stripe),
-            reports=paste("reports", "# checkout/reports.py", stripe),
-            plain=make_urls(paste("plain", "before the change", stripe).PaymentDetailsView),
-            safe=make_urls(paste("views", "after the change", stripe).PaymentDetailsView),
-        )
-        with override_settings(ROOT_URLCONF=shop.safe):
-            warm_up(Visit(stripe, "EUR"))
-            yield shop
-
-
-def warm_up(visit):
-    """Load the modules and templates here, or each fork would load them again."""
-    visit.post("declined")
-    visit.post("card")
-    sweep_and_work()
-    visit.check_charges()
-
-
-@pytest.fixture
-def enter(shop, settings, monkeypatch):
-    """Return a function that begins a visit."""
-    monkeypatch.setattr("stripe._http_client.HTTPClient._sleep_time_seconds", lambda *args, **kwargs: 0)
-    shop.stripe.reset()
-    StagedTask.objects.all().delete()
-    for message in shop.queue.iterdir():
-        message.unlink()
-
-    def begin(currency="EUR", *, is_atomic=False, urls=shop.safe):
-        if urls is not shop.safe:
-            settings.ROOT_URLCONF = urls
-            monkeypatch.setattr(shop.stripe, "capture_method_of_the_page", "automatic")
-        monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", is_atomic)
-        return Visit(shop.stripe, currency)
-
-    return begin
-
-
-@pytest.fixture(params=["euros", "yen with ATOMIC_REQUESTS"])
-def visit(request, enter):
-    return enter() if request.param == "euros" else enter("JPY", is_atomic=True)
-
-
-def list_unpaid(shop, visit, age=timedelta(0)):
-    return list(shop.reports.find_unpaid_orders(age).filter(user=visit.user))
+def list_unpaid(visit, age=timedelta(0)):
+    return list(find_unpaid_orders(age).filter(user=visit.user))
 
 
 # What happens to a customer, who ends with one paid order
@@ -253,50 +177,16 @@ def test_the_hold_of_a_canceled_order_is_released(enter, caplog):
     assert list_errors(caplog) == []
 
 
-def list_errors(caplog):
-    return [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
-
-
-def test_an_error_is_logged_if_staff_cancel_an_order_during_its_capture(shop, enter, monkeypatch, caplog):
-    visit = enter()
-    pay(visit)
-    order = visit.orders.get()
-    capture = shop.tasks.intents.capture
-
-    def capture_while_staff_cancel(intent_id):
-        order.set_status("Cancelled")
-        order.sources.update(label="Called the customer")
-        return capture(intent_id)
-
-    monkeypatch.setattr(shop.tasks.intents, "capture", capture_while_staff_cancel)
-    work()
-    visit.check_paid_once()
-    source = order.sources.get()
-    assert list_errors(caplog) == [f"Order {order.number} is canceled, but was charged. Refund {source.reference}."]
-    assert source.label == "Called the customer"
-
-
-def test_a_canceled_hold_is_read_only_once_and_logged(shop, enter, monkeypatch, caplog):
-    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+def test_a_canceled_hold_is_read_only_once_and_logged(enter, monkeypatch, caplog):
+    monkeypatch.setattr(tasks.capture, "give_up_after", timedelta(minutes=1))
     visit = enter()
     pay(visit)
     visit.stripe.create_cancel(*visit.list_intents("requires_capture"))
-    with patch.object(shop.tasks.intents, "retrieve", wraps=shop.tasks.intents.retrieve) as retrieve:
+    with patch.object(intents, "retrieve", wraps=intents.retrieve) as retrieve:
         work()
     assert retrieve.call_count == 1
     assert list_errors(caplog) == [f"Order {visit.orders.get().number} is not paid, and its hold is canceled."]
     assert not StagedTask.objects.exists()
-
-
-def test_staff_find_and_restore_a_debit_that_an_old_copy_of_the_source_has_overwritten(shop, enter):
-    visit = enter()
-    pay(visit)
-    source = visit.orders.get().sources.get()
-    visit.settle()
-    source.save()
-    [order] = list_unpaid(shop, visit)
-    order.sources.update(amount_debited=source.transactions.get(txn_type="Debit").amount)
-    visit.check_paid_once()
 
 
 # Against localstripe
@@ -309,8 +199,8 @@ def localstripe():
 
 
 @pytest.fixture
-def make_token(shop, localstripe, monkeypatch):
-    """Send the guide's calls to localstripe. Return a function that turns a test card's number into a token."""
+def make_token(localstripe, monkeypatch):
+    """Send the app's calls to localstripe. Return a function that turns a test card's number into a token."""
 
     def create(params):
         """localstripe knows neither confirmation tokens nor automatic payment methods."""
@@ -322,8 +212,8 @@ def make_token(shop, localstripe, monkeypatch):
         card = {"number": number, "exp_month": 12, "exp_year": timezone.now().year + 1, "cvc": "123"}
         return localstripe.payment_methods.create({"type": "card", "card": card}).id
 
-    monkeypatch.setattr(sys.modules["checkout.views"], "intents", SimpleNamespace(create=create))
-    monkeypatch.setattr(shop.tasks, "intents", localstripe.payment_intents)
+    monkeypatch.setattr(views, "intents", SimpleNamespace(create=create))
+    monkeypatch.setattr(tasks, "intents", localstripe.payment_intents)
     return make
 
 
@@ -348,7 +238,8 @@ def test_a_hold_at_localstripe_is_captured_or_released(
     visit.run_tasks(kill)
     visit.settle()
     assert localstripe.payment_intents.retrieve(source.reference).status == intent_status
-    assert [debit.amount for debit in source.transactions.all()] == ([visit.price] if order_status == "Pending" else [])
+    kind = "Debit" if order_status == "Pending" else "Release"
+    assert list(source.transactions.values_list("txn_type", "amount")) == [(kind, visit.price)]
     assert not StagedTask.objects.exists()
 
 
@@ -389,7 +280,7 @@ def test_the_plain_hook_leaves_a_charge_without_an_order_if_it_is_killed(shop, e
         kill_the_request(enter(urls=shop.plain, is_atomic=is_atomic), kill)
 
 
-# What the guide says of its limits
+# Limits
 
 
 def test_a_second_click_places_no_second_hold_and_ends_on_the_list_of_orders(enter):
@@ -408,6 +299,14 @@ def test_a_payment_that_the_hook_cannot_take_leaves_no_order_and_no_hold(enter, 
     assert not StagedTask.objects.exists()
 
 
+def test_a_fraction_of_a_yen_is_not_dropped_in_silence(enter):
+    visit = enter("JPY")
+    visit.basket.lines.get().product.stockrecords.update(price="2000.50")
+    visit.shown = "2000.50 JPY"
+    assert b"A problem occurred" in visit.press().content
+    assert visit.stripe.posts == []
+
+
 def test_a_page_with_the_default_capture_method_gets_an_error_and_no_order(enter, monkeypatch):
     visit = enter()
     monkeypatch.setattr(visit.stripe, "capture_method_of_the_page", "automatic")
@@ -424,25 +323,6 @@ def test_an_item_that_is_added_while_stripe_is_asked_vanishes(enter):
     assert [basket.status for basket in Basket.objects.filter(lines__product=product)] == [Basket.SUBMITTED]
 
 
-def test_a_guest_who_gets_an_account_while_stripe_is_asked_can_pay_again(enter):
-    visit = enter()
-    visit.basket.flush()
-    product = visit.make_product()
-    account, visit.browser = visit.browser, Client()
-    visit.browser.post(f"/basket/add/{product.pk}/", {"quantity": 1})
-    session = visit.browser.session
-    session["checkout_data"] = {"guest": {"email": "guest@example.com"}}
-    session.save()
-    visit.browser.cookies["sessionid"] = session.session_key
-    visit.browser.get("/checkout/shipping-method/")
-    account.cookies["oscar_open_basket"] = visit.browser.cookies["oscar_open_basket"].value
-
-    visit.press_during(lambda: account.get("/checkout/shipping-method/"))
-    visit.browser = account
-    pay(visit)
-    assert Order.objects.filter(lines__product=product).count() == 2
-
-
 def test_a_mail_that_fails_leaves_a_hold_and_no_order(visit):
     with patch(SEND_MAIL, side_effect=OSError):
         visit.press()
@@ -452,43 +332,33 @@ def test_a_mail_that_fails_leaves_a_hold_and_no_order(visit):
 
 
 @pytest.mark.parametrize("has_moved", [False, True])
-def test_staff_find_an_order_whose_capture_was_given_up_and_can_send_it_again(shop, enter, monkeypatch, has_moved):
-    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+def test_staff_find_an_order_whose_capture_was_given_up_and_can_send_it_again(enter, monkeypatch, has_moved):
+    monkeypatch.setattr(tasks.capture, "give_up_after", timedelta(minutes=1))
     visit = enter()
     pay(visit)
     visit.stripe.faults["capture"] = [OUTAGE] * 100
     visit.settle()
     assert StagedTask.objects.get().last_error == "MaxRetriesExceededError"
-    assert list_unpaid(shop, visit, timedelta(hours=1)) == []
-    [order] = list_unpaid(shop, visit)
+    assert list_unpaid(visit, timedelta(hours=1)) == []
+    [order] = list_unpaid(visit)
 
     visit.stripe.faults.clear()
     reference = order.sources.get().reference
     if has_moved:
         visit.stripe.create_capture({"id": reference})
-    run_in_fork(lambda: shop.tasks.capture.delay(reference) and None)
-    StagedTask.objects.all().delete()
+    run_in_fork(lambda: stage(tasks.recheck, reference) and None)
+    StagedTask.objects.exclude(last_error="").delete()
     visit.check_paid_once()
-    assert list_unpaid(shop, visit) == []
+    assert list_unpaid(visit) == []
 
 
-def test_staff_find_an_order_whose_hold_was_canceled_until_they_cancel_it(shop, enter, monkeypatch):
-    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+def test_staff_find_an_order_whose_hold_was_canceled_until_they_cancel_it(enter, monkeypatch):
+    monkeypatch.setattr(tasks.capture, "give_up_after", timedelta(minutes=1))
     visit = enter()
     pay(visit)
     visit.stripe.create_cancel(*visit.list_intents("requires_capture"))
     visit.settle()
     visit.check_charges()
-    [order] = list_unpaid(shop, visit)
+    [order] = list_unpaid(visit)
     order.set_status("Cancelled")
-    assert list_unpaid(shop, visit) == []
-
-
-def count_lines(*blocks):
-    lines = [line.strip() for words in blocks for line in find_recipe(GUIDE, words).splitlines()]
-    return Counter(line for line in lines if line and not line.startswith(("import ", "from ", "# ")))
-
-
-def test_the_design_adds_at_most_45_lines_to_the_plain_hook():
-    safe = count_lines("# settings.py", "after the change", "# checkout/tasks.py")
-    assert (safe - count_lines("before the change")).total() <= 45
+    assert list_unpaid(visit) == []
