@@ -205,6 +205,7 @@ def test_staff_can_ship_an_order_only_once_it_is_paid(order):
 @pytest.mark.parametrize("moment", MOMENTS)
 def test_a_person_is_told_if_staff_cancel_an_order_during_its_capture(visit, order, caplog, moment):
     run_beside(partial(order.set_status, "Cancelled"), *MOMENTS[moment], work)
+    work()  # The cancellation may have waited for the capture, and staged its task only then.
     visit.check_paid_once()
     reference = order.sources.get().reference
     assert set(list_errors(caplog)) == {f"Order {order.number} is canceled, but was charged. Refund {reference}."}
