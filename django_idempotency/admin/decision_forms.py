@@ -19,6 +19,7 @@ from ..operations.definitions import Happened
 from ..recovery import decisions
 from ..recovery.settling import SweepOutcome, SweptClaim
 from ..support.display import ON_SCREEN
+from .result_shapes import find_result_shape
 
 Note = Callable[[], object]
 Message = tuple[int, str]
@@ -78,7 +79,7 @@ class CallResultForm(DecisionForm):
     result = forms.CharField(
         label=pgettext_lazy("idempotency", "Result"),
         widget=forms.Textarea(attrs={"rows": 8, "class": "vLargeTextField"}),
-        help_text=gettext_lazy("JSON, as the operation expects it from this call. It cannot be changed afterwards."),
+        help_text=gettext_lazy("JSON, as the operation expects it from this call. Once it is booked, it is final."),
     )
 
     field_order = ("result", "reason")
@@ -121,6 +122,13 @@ class ManualDecision:
 
     def is_permitted(self, request: HttpRequest, key: Any) -> bool:
         return request.user.has_perm(f"django_idempotency.{self.codename}")
+
+    def find_example(self, key: Any) -> str:
+        """Return what the form's input looks like, if that is known."""
+        return ""
+
+    def write_history(self, cleaned: dict[str, Any]) -> str:
+        return f"{self.history.format(**cleaned)} {cleaned['reason']}"
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         """:raises decisions.Refused: nothing was done."""
@@ -166,6 +174,9 @@ class CallSucceeded(ManualDecision):
 
     def applies_to(self, key: Any) -> bool:
         return _find_awaited_key(key) is not None
+
+    def find_example(self, key: Any) -> str:
+        return find_result_shape(key, declined=self.declined)
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         outcome = Happened(cleaned["result"], declined=self.declined)

@@ -27,6 +27,7 @@ from ..support.display import (
 from .base import KeyPages, database_of
 
 if TYPE_CHECKING:
+    from ..recovery.decisions import Refusal
     from .decision_forms import DecisionForm, ManualDecision
 
 DECISION_SLUGS = ("sweep", "succeeded", "failed", "release", "resolve")
@@ -65,13 +66,14 @@ class DecisionPages(KeyPages):
         return {"no_decisions": text}
 
     def decide(self, request: HttpRequest, object_id: str, decision: ManualDecision) -> HttpResponse:
-        from .deferred import Refusal
+        from .deferred import Refusal, ResultRejected
 
         key: Any = self.get_object(request, unquote(object_id))
         if not self.has_view_permission(request, key):
             raise PermissionDenied
         if key is None:
-            self.message_user(request, explain_refusal(Refusal.GONE), messages.ERROR)
+            form = decision.form(request.POST)
+            self._refuse(request, unquote(object_id), decision, form, Refusal.GONE)
             return HttpResponseRedirect(self.address(database_of(request), "changelist"))
         if not decision.is_permitted(request, key):
             raise PermissionDenied
@@ -80,26 +82,35 @@ class DecisionPages(KeyPages):
             self.message_user(request, explain_refusal(refusal), messages.ERROR)
             return HttpResponseRedirect(self.address_of(key))
 
-        shown = {"owner_token": key.owner_token, "lease_expires_at": f"{key.lease_expires_at}"}
-        form = decision.form(request.POST or None, initial=shown)
+        form = decision.form(request.POST or None, initial=_note_version(key))
         if request.method != "POST" or not form.is_valid():
             return self._ask(request, key, decision, form)
 
-        self._carry_out(request, key, decision, form)
-        if self.get_object(request, unquote(object_id)) is None:  # It is released.
+        is_rejected = False
+        try:
+            self._carry_out(request, key, decision, form)
+        except ResultRejected as rejected:
+            text = _("The operation failed with this result: %s. Correct it, and enter it again.")
+            self.message_user(request, text % rejected, messages.ERROR)
+            is_rejected = True
+        now = self.get_object(request, unquote(object_id))
+        if now is None:  # It is released.
             return HttpResponseRedirect(self.address(key._state.db, "changelist"))
+        if is_rejected:
+            return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _note_version(now)))
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:
         from .deferred import Refused, describe
 
-        done = f"{decision.history.format(**form.cleaned_data)} {form.cleaned_data['reason']}"
+        done = decision.write_history(form.cleaned_data)
         try:
             level, text = decision.carry_out(
                 key, form.seen(key.pk), lambda: self.log_change(request, key, done), form.cleaned_data
             )
         except Refused as refused:
-            level, text = messages.ERROR, explain_refusal(refused.reason)
+            self._refuse(request, str(key.pk), decision, form, refused.reason)
+            return
         except IdempotencyError as error:
             level, text = messages.ERROR, _("Nothing was done: %s") % f"{error.title} ({describe(error)})"
         except DatabaseFailure as error:
@@ -107,6 +118,25 @@ class DecisionPages(KeyPages):
             unknown = _("It is not known whether that was done: the database failed with %s. Look again.")
             level, text = messages.ERROR, unknown % type(error).__name__
         self.message_user(request, text, level)
+
+    def _refuse(
+        self, request: HttpRequest, pk: str, decision: ManualDecision, form: DecisionForm, refusal: Refusal
+    ) -> None:
+        """Say why nothing was done. After a double click, say instead what the first click has done."""
+        from .deferred import Refusal, count_own_entries
+
+        if form.is_valid():
+            done = decision.write_history(form.cleaned_data)
+            # No form is shown before the lease has expired, so an older entry is that of another form.
+            if count_own_entries(request, done, since=form.cleaned_data["lease_expires_at"], object_id=pk):
+                text = _("The form was sent more than once, and carried out the first time: “%s”") % done
+                if refusal in (Refusal.SEALED, Refusal.GONE):
+                    self.message_user(request, text, messages.SUCCESS)
+                else:
+                    unfinished = _("The request is not finished yet. Reload this page to see how it stands.")
+                    self.message_user(request, f"{text} {unfinished}", messages.WARNING)
+                return
+        self.message_user(request, explain_refusal(refusal), messages.ERROR)
 
     def _ask(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> HttpResponse:
         context = {
@@ -118,10 +148,16 @@ class DecisionPages(KeyPages):
             "decision": decision,
             "rows_stay": ROWS_STAY if decision.leaves_rows and key.operation else "",
             "form": form,
+            "example": decision.find_example(key),
             "key_url": self.address_of(key),
             "facts": [(name, value) for name, value in _facts(key) if value not in (None, "")],
         }
         return self.render(request, "decision.html", context)
+
+
+def _note_version(key: Any) -> dict[str, Any]:
+    """Return the hidden fields by which a decision holds only for the claim as the page shows it."""
+    return {"owner_token": key.owner_token, "lease_expires_at": f"{key.lease_expires_at}"}
 
 
 def _facts(key: Any) -> list[tuple[str, Any]]:

@@ -5,18 +5,19 @@ Methods import from this module, and not from those that it names. A second thre
 
 from ..operations.hold_reasons import describe
 from ..outbox.staged_tasks import measure_backlog, select_unsent
-from ..recovery.decisions import Refusal, Refused
-from ..recovery.resuming import count_resumable, resume_keys, select_keys
+from ..recovery.decisions import Refusal, Refused, ResultRejected
+from ..recovery.resuming import count_resumable, resume_keys, select_keys, word_entry
 from ..support.finding import find_by_ids
 from ..support.repeats import find_repeats, may_be_double
 from .dashboard.pages import show_dashboard, show_store
 from .decision_forms import MANUAL_DECISIONS, SweepNow
 from .finding_pages import show_search
 from .references import find_references
-from .story import describe_told, summarize, tell_decisions, tell_story
+from .story import count_own_entries, describe_told, summarize, tell_decisions, tell_story
 
 __all__ = [
-    "MANUAL_DECISIONS", "Refusal", "Refused", "SweepNow", "count_resumable", "describe", "describe_told", "find_by_ids",
-    "find_references", "find_repeats", "may_be_double", "measure_backlog", "resume_keys", "select_keys",
-    "select_unsent", "show_dashboard", "show_search", "show_store", "summarize", "tell_decisions", "tell_story",
+    "MANUAL_DECISIONS", "Refusal", "Refused", "ResultRejected", "SweepNow", "count_own_entries", "count_resumable",
+    "describe", "describe_told", "find_by_ids", "find_references", "find_repeats", "may_be_double", "measure_backlog",
+    "resume_keys", "select_keys", "select_unsent", "show_dashboard", "show_search", "show_store", "summarize",
+    "tell_decisions", "tell_story", "word_entry",
 ]  # fmt: skip

@@ -220,12 +220,15 @@ def _explain_absence(customer: str, *, has_key: bool, is_user: bool, sees_users:
         return _("No record has this key or reference. Look at the payments before they pay again.")
     if not sees_users:
         return _("Nothing was found, but your account may not look up customers. Ask for the reference of the error.")
-    if not has_key:
-        return _(
-            "No request of this customer was found. Check the name, and look at the payments before they pay again."
-        )
     if not is_user:
-        return _("Neither the customer nor the key was found. Check both.")
+        absence = _("Neither the customer nor the key was found.") if has_key else _("The customer was not found.")
+        advice = _(
+            "Search by username, e-mail address or id, and not by full name. The list of users has these. Look at the "
+            "payments before they pay again."
+        )
+        return f"{absence} {advice}"
+    if not has_key:
+        return _("No request of this customer was found. Look at the payments before they pay again.")
     return _(
         "The search found no record of this key, but it does not know every scope. Ask for the reference of the error, "
         "and look at the payments before they pay again."

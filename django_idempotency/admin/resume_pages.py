@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from django import forms
@@ -12,11 +13,14 @@ from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
+from django.utils import timezone
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
 
 from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
+from ..storage.ages import is_stale
 from ..support.display import CAUSE_LABELS
+from ..transactions.state import time_limit
 from .base import URL_PREFIX, KeyPages
 from .filters import lists_sealed
 
@@ -25,6 +29,9 @@ if TYPE_CHECKING:
 
 MOST_SECONDS = 15.0
 """Then the page stops, and offers to go on. By default, gunicorn kills a worker after 30 seconds."""
+
+_DOUBLE_CLICK = timedelta(minutes=1)
+"""How long ago the same form may have been sent first."""
 
 
 class ResumeForm(forms.Form):
@@ -89,7 +96,7 @@ class ResumePages(KeyPages):
 
     def _resume_for_a_while(self, request: HttpRequest, keys: Keys, reason: str) -> bool:
         """Tell the person how many keys were resumed. Return False if it had to stop early."""
-        from .deferred import resume_keys
+        from .deferred import count_own_entries, resume_keys, word_entry
 
         deadline = time.monotonic() + MOST_SECONDS
         resumed = 0
@@ -102,6 +109,12 @@ class ResumePages(KeyPages):
                     break
         except DatabaseFailure as error:
             warning = _("The database failed (%s). Confirm again to resume the others.") % type(error).__name__
+        if not (resumed or warning):
+            # The first click of a double click has left nothing to the second, and the browser drops its message.
+            resumed = count_own_entries(request, word_entry(reason), since=timezone.now() - _DOUBLE_CLICK)
+            if not resumed:
+                self.message_user(request, _explain_nothing_to_resume(keys), messages.WARNING)
+                return True
         text = ngettext(
             "Resumed %d key. The sweeper does the rest.", "Resumed %d keys. The sweeper does the rest.", resumed
         )
@@ -116,8 +129,7 @@ class ResumePages(KeyPages):
         groups = count_resumable(keys)
         list_url = self._keep_filters(request, "changelist")
         if not groups:
-            text = _("Nothing to resume: none of these keys is postponed or needs a decision.")
-            self.message_user(request, text, messages.WARNING)
+            self.message_user(request, _explain_nothing_to_resume(keys), messages.WARNING)
             return HttpResponseRedirect(list_url)
         total = sum(group.count for group in groups)
         context = {
@@ -138,6 +150,20 @@ class ResumePages(KeyPages):
         filters.pop("p", None)  # The list may get shorter.
         url = reverse(f"admin:{URL_PREFIX}_{page}", current_app=self.admin_site.name)
         return f"{url}?{filters.urlencode()}".removesuffix("?")
+
+
+def _explain_nothing_to_resume(keys: Keys) -> str:
+    with time_limit(keys.db):
+        is_due = keys.filter(is_stale()).exists()
+    if is_due:
+        return _(
+            "A key that is due needs no resuming: the next sweep takes it. To go on at once, open it and choose “Check "
+            "again now”. If keys stay due, the sweeper has stopped: have an operator run manage.py idempotency sweep."
+        )
+    return _(
+        "None of these keys is postponed or needs a decision now. They are finished, or an attempt may still work on "
+        "them. Open a key to see how it stands."
+    )
 
 
 def _selects_all(request: HttpRequest) -> bool:

@@ -200,6 +200,12 @@ def tell_decisions(request: HttpRequest, ids: Iterable[UUID]) -> list[tuple[str,
     return [(format_time(when), what) for when, what in _find_decisions(ids)]
 
 
+def count_own_entries(request: Any, text: str, *, since: datetime, **conditions: Any) -> int:
+    """Return how often this person has written ``text`` into the history. That reveals a form that was sent twice."""
+    own = LogEntry.objects.filter(content_type__app_label="django_idempotency", user=request.user.pk)
+    return own.filter(change_message=text, action_time__gte=since, **conditions).count()
+
+
 def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
     yield key.claimed_at, pgettext("idempotency", "Received")
     takeovers = key.attempts - 1

@@ -58,7 +58,7 @@ class ShowReport(reports.DatabaseReport):
 
 def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("key", metavar="KEY", nargs="?", help="a key, an id, or the derived key of a call in flight")
-    parser.add_argument("--customer", help="the name, e-mail address or id of a user; or a caller, such as company:7")
+    parser.add_argument("--customer", help="a user's username, e-mail address or id; or a caller, such as company:7")
     parser.add_argument("--scope", help="the whole scope of the key, as this command prints it")
     parser.add_argument(
         "--time-limit",
@@ -99,6 +99,8 @@ def run(output: Output, options: Options) -> None:
     reports.raise_errors(found)
     if not any(report.records for report in found):
         hint = f" {display.DERIVED_KEY}" if any(map(looks_derived, keys)) else ""
+        if " " in (options["customer"] or "").strip():
+            hint += " --customer takes a username, an e-mail address or an id, but no full name."
         raise CommandError(f"There is no such record.{hint}", returncode=reports.NEEDS_ATTENTION)
 
 

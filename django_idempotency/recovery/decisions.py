@@ -63,6 +63,10 @@ class Refused(Exception):
         self.reason = reason
 
 
+class ResultRejected(Exception):
+    """The operation has failed with the result that a person entered, so the call has no answer again."""
+
+
 class _NotAsSeen(Exception):
     """A conditional write has changed nothing."""
 
@@ -137,6 +141,7 @@ def answer_by_person(
 
     :param note: records who decided, and why, in the transaction of the answer.
     :raises Refused: nothing was recorded.
+    :raises ResultRejected: the answer was taken back. The message has the error of the operation.
     """
     load_operations()
     store = store_for(alias)
@@ -148,22 +153,40 @@ def answer_by_person(
     logger.warning("%s: a person has answered its call.", seen.id)
     shield_coroutines()
     swept = sweep_claim(store, record)
-    if isinstance(swept.error, LookupError | TypeError | ValueError | AttributeError):
-        return _take_answer_back(store, before, record, swept)
+    # After a change of the code, the operation has not come to the result, and a sweeper with other code may.
+    if swept.outcome is SweepOutcome.FINISHED or _find_cause(swept) is Cause.CODE_CHANGED:
+        return swept
+    if _take_answer_back(store, before, record, swept):
+        raise ResultRejected(swept.reason)
+    if _find_cause(swept) is Cause.CODE_ERROR:
+        return _leave_to_person(store, record, swept)
     return swept
 
 
-def _take_answer_back(store: Store, before: Record, answered: Record, swept: SweptClaim) -> SweptClaim:
-    """Let the person correct a result that the operation could not read, unless a later step relies on it."""
-    now = store.find(before.id)
-    if now is None or before.progress is None or now.progress != answered.progress:
-        return swept
+def _find_cause(swept: SweptClaim) -> Cause:
+    return swept.reason.cause if isinstance(swept.reason, Reason) else Cause.OTHER
+
+
+def _take_answer_back(store: Store, before: Record, answered: Record, swept: SweptClaim) -> bool:
+    """Let the person correct a result that the operation has failed with. Return False if a later step relies on it."""
     text = f"the operation failed with the result that was entered ({swept.reason}); correct it and enter it again"
-    reason = Reason(text, Cause.CODE_ERROR)
     with transaction.atomic(using=store.alias):
+        # This locks the record before it is read: the COMMIT of a phase that seems to have failed may be under way.
+        is_owner = store.hold(before.id, before.owner_token, Reason(text, Cause.CODE_ERROR), sweep_after=None)
+        now = store.find(before.id)
+        if not is_owner or now is None or before.progress is None or now.progress != answered.progress:
+            transaction.set_rollback(True, using=store.alias)
+            return False
         store.advance(before.id, before.owner_token, before.progress, lease=0.0, stale_after=0.0, durable=False)
-        store.hold(before.id, before.owner_token, reason, sweep_after=None)
-    return replace(swept, outcome=SweepOutcome.NEEDS_REVIEW, reason=reason)
+        # Again, because a change of the progress clears the reason.
+        return store.hold(before.id, before.owner_token, Reason(text, Cause.CODE_ERROR), sweep_after=None)
+
+
+def _leave_to_person(store: Store, record: Record, swept: SweptClaim) -> SweptClaim:
+    """The result cannot be taken back any more, and each sweep would fail with it in the same way."""
+    if not store.hold(record.id, record.owner_token, swept.reason, sweep_after=None):
+        return swept
+    return replace(swept, outcome=SweepOutcome.NEEDS_REVIEW)
 
 
 def _take_over(store: Store, seen: ClaimVersion) -> Record:

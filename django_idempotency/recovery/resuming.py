@@ -112,6 +112,11 @@ def _resume_chunk(alias: str, owners: dict[UUID, UUID], reason: str, user: Any) 
     return resumed
 
 
+def word_entry(reason: str) -> str:
+    """Return what the history of a resumed key says."""
+    return f"Resumed. {reason}"
+
+
 def _write_history(ids: list[UUID], reason: str, user: Any) -> None:
     from django.contrib.admin.models import CHANGE, LogEntry
 
@@ -120,7 +125,7 @@ def _write_history(ids: list[UUID], reason: str, user: Any) -> None:
         "user_id": user.pk,
         "content_type_id": content_types.get_for_model(IdempotencyKey).pk,
         "action_flag": CHANGE,
-        "change_message": f"Resumed. {reason}",
+        "change_message": word_entry(reason),
     }
     LogEntry.objects.bulk_create(LogEntry(object_id=pk, object_repr=pk, **shared) for pk in map(str, ids))
 

@@ -1,5 +1,6 @@
 """A webhook or a person answers an open call, and its operation continues."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from io import StringIO
@@ -9,8 +10,9 @@ from uuid import uuid4
 
 import pytest
 from django.contrib.admin.models import LogEntry
+from django.core.exceptions import ValidationError
 from django.core.management import CommandError, call_command
-from django.db import connections, transaction
+from django.db import IntegrityError, OperationalError, connections, transaction
 from django.http import JsonResponse
 from django.urls import path, reverse
 
@@ -24,6 +26,7 @@ from django_idempotency.testing import recover_operations
 from django_idempotency.webhooks import webhook_policy
 from tests.integration.admin.action_helpers import decide, now, page_of, staff, told
 from tests.support.databases.records import stored_response
+from tests.support.databases.reviews import ids_in_review
 from tests.support.payments.checkouts import Checkout
 from tests.support.payments.outside import held, takes_no_keys
 from tests.support.repository.recipes import run_recipe
@@ -160,6 +163,58 @@ def test_a_person_answers_the_call_with_permission_reason_and_history(db, no_ope
     assert "is finished" in told(decide(person, key, slug, result='{"id": "po_1"}'))
     assert (now(key).response_status, stored_response(now(key)).body) == (status, b'{"id":"po_1"}')
     assert LogEntry.objects.latest("pk").change_message == f"Recorded that the call {slug}. Looked it up: order 7."
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("error", [IntegrityError, ValidationError, RuntimeError, OperationalError])
+def test_a_result_is_taken_back_whatever_the_operation_fails_with(db, no_operations, outside, error):
+    def book(result):
+        if result != "good":
+            raise error("no")
+
+    @operation("tests.payout")
+    def payout(op):
+        result = op.call("send", outside.send)
+        return op.finish(lambda: book(result))
+
+    key, person = held(payout), staff("view", "resolve")
+    asked = decide(person, key, "succeeded", result='"bad"')
+    assert asked.context["form"]["result"].value() == '"bad"'
+    assert ids_in_review() == {key.pk}
+    assert "is finished" in told(decide(person, now(key), "succeeded", result='"good"'))
+    assert len(outside.sent) == 1
+
+
+@pytest.mark.wide
+def test_a_result_that_a_phase_has_used_stays_and_its_failure_needs_a_decision(db, no_operations, outside):
+    @operation("tests.payout")
+    def payout(op):
+        result = op.call("send", outside.send)
+        op.phase("note", lambda: result)
+        return op.finish(lambda: result["id"])
+
+    key = held(payout)
+    assert "needs a decision" in told(decide(staff("view", "resolve"), key, "succeeded", result='"bad"'))
+    assert [step["done"] for step in now(key).steps] == [True, True]
+    assert ids_in_review() == {key.pk}
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}])
+def test_the_form_has_the_shape_of_the_same_outcome_in_another_record(db, no_operations, outside, settings, encryption):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
+
+    @operation("tests.payout")
+    def payout(op, *, is_answered):
+        op.call("send", (lambda _key: [{"id": "po_1", "ann@example.com": 1.5}]) if is_answered else outside.send)
+        op.call("tell", outside.send)
+        return op.finish(dict)
+
+    key, person = held(payout, is_answered=False), staff("view", "resolve")
+    assert person.get(page_of(key, "succeeded")).context["example"] == ""
+    held(payout, is_answered=True)
+    assert json.loads(person.get(page_of(key, "succeeded")).context["example"]) == [{"id": "…", "…": 0}]
+    assert person.get(page_of(key, "failed")).context["example"] == ""
 
 
 @pytest.mark.wide

@@ -7,7 +7,7 @@ from django.http import HttpResponse
 from django.urls import path, re_path
 
 from example_project.urls import urlpatterns as example
-from tests.support.payments import incidents  # noqa: F401 - the dashboard needs the options of its operation
+from tests.support.payments import incidents, mistyped  # noqa: F401 - the admin needs their operations
 
 urlpatterns = [
     re_path(r"^static/(?P<path>.*)$", serve, {"insecure": True}),

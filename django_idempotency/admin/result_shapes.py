@@ -1,0 +1,45 @@
+"""Show what the result of a call looks like, by another record of the same operation."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from ..storage.ages import claims_in_flight
+from ..storage.contents import read_progress
+from ..storage.encryption import CannotDecrypt
+from ..transactions.state import time_limit
+
+_TEXT = "…"
+
+
+def find_result_shape(key: Any, *, declined: bool) -> str:
+    """Return JSON with the shape of a result for the last step of ``key``, or nothing if no record has one.
+
+    Only unfinished records have their steps.
+    """
+    if not key.steps:
+        return ""
+    position = len(key.steps) - 1
+    wanted = {"name": key.steps[position].get("name"), "done": True, "declined": declined}
+    answered = {f"steps__{position}__{name}": value for name, value in wanted.items()}
+    others = claims_in_flight(key._state.db).filter(operation=key.operation, **answered)
+    with time_limit(others.db):
+        other = others.order_by("-claimed_at").values_list("pk", "operation", "parameters", "steps").first()
+    if other is not None:
+        with suppress(CannotDecrypt):
+            _parameters, steps = read_progress(*other)
+            return json.dumps(_hide_values(steps[position]["result"]), indent=2, ensure_ascii=False)
+    return ""
+
+
+def _hide_values(value: Any) -> Any:
+    """The values are another customer's. So may be a name that is no plain word, such as an address."""
+    if isinstance(value, dict):
+        return {name if name.isidentifier() else _TEXT: _hide_values(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_hide_values(each) for each in value[:1]]
+    if isinstance(value, str):
+        return _TEXT
+    return None if value is None else type(value)()
