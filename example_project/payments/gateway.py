@@ -55,9 +55,13 @@ def list_charges(**filters: str) -> list[Document]:
     return found
 
 
-def find_refund(reference: str) -> Document | None:
-    found: list[Document] = _read("/refunds", reference=reference)["refunds"]
-    return found[0] if found else None
+def list_refunds(charge: str) -> list[Document]:
+    found: list[Document] = _read(f"/charges/{charge}/refunds")["refunds"]
+    return found
+
+
+def find_refund(charge: str, reference: str) -> Document | None:
+    return next((refund for refund in list_refunds(charge) if refund["reference"] == reference), None)
 
 
 def _move_money(path: str, body: Document, key: str, timeout: float) -> Document:

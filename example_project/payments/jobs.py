@@ -40,7 +40,7 @@ def settle_payment(payment: Payment) -> None:
 
 
 def settle_refund(refund: OrderRefund) -> None:
-    found = gateway.find_refund(refund.attempt)
+    found = gateway.find_refund(refund.payment.charge, refund.attempt)
     if found and found["status"] in gateway.PAID:
         refunds.book(refund.payment.order_id, refund.attempt)
     elif found and found["status"] in gateway.FAILED:

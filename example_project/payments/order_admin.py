@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import httpx
 from django import forms
 from django.contrib import admin, messages
 from django.core.exceptions import PermissionDenied
@@ -18,7 +19,7 @@ from django_idempotency import IdempotencyError
 
 from . import orders
 from .models import Order, Payment
-from .refunds import refund_order
+from .refunds import refund_order, sum_dashboard_refunds
 
 if TYPE_CHECKING:
     ModelAdmin = admin.ModelAdmin[Any]
@@ -109,12 +110,18 @@ class PaymentAdmin(ModelAdmin):
         if not request.user.has_perm("payments.add_orderrefund"):
             raise PermissionDenied
         payment = get_object_or_404(Payment.objects.exclude(charge=""), pk=pk, status="paid")
+        try:
+            in_dashboard = sum_dashboard_refunds(payment)
+        except httpx.HTTPError:
+            messages.error(request, "The processor does not list its refunds, so nothing was sent. Try again later.")
+            return redirect("admin:payments_payment_changelist")
+
         form = RefundForm(request.POST or None, payment)
         if not form.is_valid():
-            context = {"title": f"Refund {payment.order}", "form": form, "payment": payment}
+            context = {"title": f"Refund {payment.order}", "form": form, "payment": payment, "elsewhere": in_dashboard}
             return TemplateResponse(request, "payments/refund.html", self.admin_site.each_context(request) | context)
 
-        total = form.cleaned_data["total"]
+        total = form.cleaned_data["total"] - in_dashboard
         try:
             status = refund_order(order=str(payment.order_id), charge=payment.charge, total=total).status
         except IdempotencyError:  # The sweeper finishes the refund.

@@ -21,8 +21,16 @@ from .models import OrderRefund, Payment
 logger = logging.getLogger(__name__)
 
 
+def sum_dashboard_refunds(payment: Payment) -> int:
+    """Ask the processor what staff have refunded there. It counts towards the total, or it would be sent again."""
+    # The processor is asked first, so that each refund of the shop that it lists has its row by the second query.
+    made = [refund for refund in gateway.list_refunds(payment.charge) if refund["status"] not in gateway.FAILED]
+    own = set(payment.refunds.values_list("attempt", flat=True))
+    return sum(refund["amount"] for refund in made if refund["reference"] not in own)
+
+
 def find_refund(record: Record) -> Happened | DidNotHappen:
-    refund = gateway.find_refund(record.progress.open_call.key)
+    refund = gateway.find_refund(record.progress.parameters["charge"], record.progress.open_call.key)
     return Happened(refund, declined=refund["status"] in gateway.FAILED) if refund else DidNotHappen()
 
 
@@ -35,7 +43,7 @@ def find_refund(record: Record) -> Happened | DidNotHappen:
     call_timeout=CALL_TIMEOUT,
 )
 def refund_order(op: Op, *, order: str, charge: str, total: int | None = None) -> Answer:
-    """Refund what is missing of ``total``, by default of the whole charge."""
+    """Refund what the shop's own refunds lack of ``total``, by default of the whole charge."""
     attempt = op.derived_key("refund")
     if not op.phase("begin", lambda: begin(order, charge, attempt, total)):
         return op.finish(lambda: None, status=409)

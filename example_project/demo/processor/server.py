@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from .faults import Planned
 from .service import Call, Service
-from .store import Answer, Parameters
+from .store import Answer, Parameters, RefundParameters
 
 Parsed = TypeVar("Parsed")
 
@@ -109,6 +109,11 @@ def _parse_call(
             return Call("charge", key, parameters.reference, lambda number: store.charge(parameters, key, number))
         case "POST", "charges", charge_id, "void":
             return Call("void", key, store.reference_of(charge_id), lambda number: store.void(charge_id, number))
+        case "POST", "refunds":
+            asked = _parse_object(RefundParameters, data)
+            return Call("refund", key, asked.reference, lambda _: store.refund(asked, key))
+        case "GET", "charges", charge_id, "refunds":
+            return Call("look_up", None, None, lambda _: Answer(200, {"refunds": store.list_refunds(charge_id)}))
         case "GET", "charges":
             filters = {name: query[name] for name in ("key", "reference") if name in query}
             if not filters:

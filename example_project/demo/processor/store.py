@@ -27,6 +27,10 @@ CREATE TABLE IF NOT EXISTS keys (
     key TEXT PRIMARY KEY, parameters TEXT NOT NULL, charge TEXT NOT NULL REFERENCES charges,
     status INTEGER NOT NULL, body TEXT NOT NULL, recorded_at REAL NOT NULL
 );
+CREATE TABLE IF NOT EXISTS refunds (
+    key TEXT UNIQUE, charge TEXT NOT NULL REFERENCES charges, amount INTEGER NOT NULL, reference TEXT NOT NULL,
+    status TEXT NOT NULL
+);
 CREATE TABLE IF NOT EXISTS requests (
     number INTEGER PRIMARY KEY, operation TEXT NOT NULL, key TEXT, reference TEXT, fault TEXT, status INTEGER
 );
@@ -68,6 +72,13 @@ class Parameters:
         if self.amount > HIGHEST_AMOUNT:
             return "over_limit"
         return None
+
+
+@dataclass(frozen=True)
+class RefundParameters:
+    charge: str
+    amount: int
+    reference: str
 
 
 class Store:
@@ -122,6 +133,21 @@ class Store:
             database.execute("UPDATE charges SET status = 'voided' WHERE id = ?", (charge_id,))
             _record_effect(database, "void", charge_id, request)
             return Answer(200, charge | {"status": "voided"})
+
+    def refund(self, asked: RefundParameters, key: str | None) -> Answer:
+        """Give a part of a charge back, once for each key."""
+        with self._transaction() as database:
+            if self._find_charge(database, asked.charge) is None:
+                return Answer(404, {"error": "no_such_charge"})
+            refund = {**asdict(asked), "key": key, "status": "succeeded"}
+            database.execute(
+                "INSERT OR IGNORE INTO refunds VALUES (:key, :charge, :amount, :reference, :status)", refund
+            )
+            return Answer(201, refund)
+
+    def list_refunds(self, charge_id: str) -> list[dict[str, Any]]:
+        with self._transaction() as database:
+            return [dict(row) for row in database.execute("SELECT * FROM refunds WHERE charge = ?", (charge_id,))]
 
     def find(self, *, key: str | None = None, reference: str | None = None) -> list[dict[str, Any]]:
         """Return the charges that match the key, the reference, or both."""

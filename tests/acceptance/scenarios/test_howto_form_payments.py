@@ -5,8 +5,10 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from threading import Event
+from unittest.mock import Mock
 from uuid import UUID
 
+import httpx
 import pytest
 from django.contrib.auth.models import Permission, User
 from django.db import connections
@@ -19,7 +21,7 @@ from django_idempotency.core.states import ClaimVersion
 from django_idempotency.operations import Happened
 from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
-from example_project.payments import jobs, orders, refunds
+from example_project.payments import gateway, jobs, orders, refunds
 from example_project.payments.models import Order, OrderRefund, Payment
 from tests.support.payments.card_payments import let_time_pass, record
 from tests.support.sites.form_shop import Processor
@@ -173,6 +175,7 @@ def test_the_page_of_the_order_says_how_the_payment_has_ended(site, pay, card, w
 REFUNDED = "The refund was made"
 REFUSED = "Nothing more was refunded"
 DECLINED = "The refund has failed"
+NOT_SENT = "nothing was sent"
 UNKNOWN = "The refund has no result yet"
 
 
@@ -193,7 +196,7 @@ def refund(processor, order):
         page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", {"total": total}, follow=True)
         if page.status_code != 200:
             return page.status_code
-        said = [words for words in (REFUNDED, REFUSED, DECLINED, UNKNOWN) if words in page.text]
+        said = [words for words in (REFUNDED, REFUSED, DECLINED, UNKNOWN, NOT_SENT) if words in page.text]
         return said[0] if said else list(page.context["form"].errors)
 
     return refund
@@ -202,6 +205,17 @@ def refund(processor, order):
 def test_a_repeated_total_refunds_nothing_more_and_a_higher_one_refunds_the_rest(refund, processor):
     assert [refund(), refund(), refund(15_00), refund()] == [REFUNDED, REFUSED, REFUNDED, REFUSED]
     assert (processor.asked, read_status()) == ([(10_00, "ch_1"), (5_00, "ch_1")], "paid")
+
+
+def test_a_refund_in_the_dashboard_counts_towards_the_total(refund, processor):
+    processor.executed["by hand"] = (10_00, "ch_1")
+    assert [refund(), refund(15_00), refund(15_00)] == [REFUSED, REFUNDED, REFUSED]
+    assert processor.asked == [(5_00, "ch_1")]
+
+
+def test_nothing_is_refunded_while_the_processor_does_not_list_its_refunds(refund, processor, monkeypatch):
+    monkeypatch.setattr(gateway, "list_refunds", Mock(side_effect=httpx.ReadTimeout("")))
+    assert (refund(), processor.asked) == (NOT_SENT, [])
 
 
 @pytest.mark.parametrize("total", [0, 42_01, "all"])

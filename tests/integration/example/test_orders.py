@@ -10,7 +10,7 @@ from django.utils import timezone
 
 from django_idempotency.testing import APIClient, recover_operations
 from example_project.demo.processor import Fault
-from example_project.payments import ledger, orders, processor
+from example_project.payments import gateway, ledger, orders, processor
 from example_project.payments.factories import OrderFactory, UserFactory
 from example_project.payments.models import Account, Order
 from tests.support.payments.card_payments import let_time_pass
@@ -113,6 +113,14 @@ def test_a_charge_that_was_voided_before_it_was_looked_up_reopens_the_order(orde
     processor.void(charge["id"])
     (answer,) = recover_operations()
     assert (answer.status, status_of(order)) == (402, "open")
+
+
+def test_staff_refund_a_part_of_an_order_at_the_demos_processor(order, admin_client):
+    assert pay(order, "first").status_code == 201
+    for _ in range(2):
+        admin_client.post(f"/admin/payments/payment/{order.payment.pk}/refund/", {"total": 5_00})
+    assert [refund["amount"] for refund in gateway.list_refunds(order.payment.charge)] == [5_00]
+    assert ledger.balance(Account.objects.house(Account.Kind.REVENUE, "EUR")) == 15_00
 
 
 def test_an_order_keeps_the_time_at_which_its_attempt_began(order):

@@ -99,8 +99,8 @@ class Bank(ThreadingHTTPServer):
         found = [payment for payment in self.payments if payment["id"] == payment_id]
         return (200, found[0]) if found else (404, {})
 
-    def search_refunds(self, query):
-        return 200, {"refunds": [refund for refund in self.refunds if refund.items() >= query.items()]}
+    def list_refunds(self, charge):
+        return 200, {"refunds": [refund for refund in self.refunds if refund["charge"] == charge]}
 
     def search(self, query):
         if self.search_is_down:
@@ -114,10 +114,10 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         url = urlsplit(self.path)
         with self.server.lock:
-            if url.path.startswith(("/payments/", "/charges/")):
+            if url.path.endswith("/refunds"):
+                self.respond(*self.server.list_refunds(url.path.split("/")[2]))
+            elif url.path.startswith(("/payments/", "/charges/")):
                 self.respond(*self.server.retrieve(url.path.split("/")[2]))
-            elif url.path == "/refunds":
-                self.respond(*self.server.search_refunds(dict(parse_qsl(url.query))))
             else:
                 self.respond(*self.server.search(dict(parse_qsl(url.query))))
 

@@ -20,7 +20,7 @@ class Processor:
         self.slow_status = "pending"
 
     def replace_gateway(self, setattr):
-        for name in ("charge", "refund", "list_charges", "find_refund"):
+        for name in ("charge", "refund", "list_charges", "list_refunds"):
             setattr(gateway, name, getattr(self, name))
 
     def charge(self, order, amount, card, *, key, timeout):
@@ -32,8 +32,12 @@ class Processor:
     def list_charges(self, *, key=None, reference=None):
         return [self._describe(key)] if key in self.executed else []
 
-    def find_refund(self, reference):
-        return self._describe(reference) if reference in self.executed else None
+    def list_refunds(self, charge):
+        return [
+            {**self._describe(key), "reference": key, "amount": amount}
+            for key, (amount, target) in self.executed.items()
+            if target == charge
+        ]
 
     def _describe(self, key):
         return {"id": f"ch_{key}", "status": self.slow_status if "slow" in str(self.executed[key]) else "succeeded"}

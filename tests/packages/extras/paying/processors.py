@@ -3,7 +3,6 @@
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from types import SimpleNamespace
-from uuid import uuid4
 
 from django.db import connection, transaction
 from django.db.models import F
@@ -14,17 +13,18 @@ from django.urls import reverse
 from django_idempotency import IdempotencyError, functions
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations.definitions import registry
-from example_project.payments import billing, checkout, jobs, ledger, orders
+from example_project.payments import billing, checkout, jobs, ledger, orders, refunds
 from example_project.payments.factories import AccountFactory, SubscriptionFactory
 from example_project.payments.models import Account, CardPayment, Order, OrderRefund, Payment, Subscription
 
-from .banks import Processor
+from .banks import REFUNDED_BY_HAND, Processor
 from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
 from .visit import CannotTryAgain, MovedTwice, PaidUnseenAmount
 
 GUIDE = "docs/how-to/processors.md"
 TUTORIAL = "docs/tutorial/card-payments.md"
+CHARGE = "pay_before"
 ROUTE = "orders/<pk>/pay/"
 CARDS_WITHOUT_DEBITS = ("good", "good", "declined")
 """For the tutorial and for top-ups, whose processors answer each payment at once."""
@@ -153,13 +153,12 @@ class RefundingProcessor(Processor):
         found = super().look_up(key)
         return replace(found, declined=True) if found.result.get("status") == "failed" else found
 
-    # The recipe has no webhook, so it cannot learn of these two. The guide leaves them to staff.
-
     def refund_in_the_dashboard(self):
-        pass
+        if all(refund["reference"] for refund in self.server.refunds):
+            self.server.refund("by hand", {"charge": CHARGE, "amount": REFUNDED_BY_HAND, "reference": None}, None)
 
     def return_a_refund(self):
-        pass
+        """The recipe has no webhook, so it cannot learn of this. The guide leaves it to staff."""
 
 
 @dataclass
@@ -169,13 +168,14 @@ class AdminDesk(RefundDesk):
 
     def place_order(self, owner):
         order = Order.objects.create(owner=owner, amount=PRICE)
-        Payment.objects.create(order=order, amount=PRICE, status="paid", charge="paid before")
+        Payment.objects.create(order=order, amount=PRICE, status="paid", charge=CHARGE)
         return order
 
     def read_page(self, browser, order):
         """The shop does not know whether an unfinished refund is pending, so staff look that up."""
         at_the_bank = {refund["key"]: refund["status"] for refund in self.bank.server.refunds}
-        page = []
+        in_dashboard = refunds.sum_dashboard_refunds(order.payment)
+        page = [(in_dashboard, "succeeded")] if in_dashboard else []
         for refund in OrderRefund.objects.all():
             unfinished = "pending" if at_the_bank.get(refund.attempt) == "pending" else "sending"
             page.append((refund.amount, {"refunded": "succeeded", "failed": "failed"}.get(refund.status, unfinished)))
@@ -273,7 +273,7 @@ def example_top_up(project):
 class Subscriber(Customer):
     def pay_at_last(self):
         self.wait_for_days(3)
-        self.press(str(uuid4()), self.bank.make_token("good"))
+        self.press(self.open_a_tab(), self.bank.make_token("good"))
 
 
 @dataclass
