@@ -4,14 +4,13 @@ import pytest
 
 
 @pytest.fixture
-def shop(committed_on_server, no_operations, settings, monkeypatch):
+def shop(committed_on_server, settings, monkeypatch):
     from tests.support.payments.bank import Bank
 
     from .runbook_helpers import Shop
 
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with Bank() as bank:
-        settings.PROCESSOR_URL, settings.PROCESSOR_KEY = f"http://{bank.address}", "secret"
-        shop = Shop(bank, monkeypatch)
-        with shop.app.operations.client:
-            yield shop
+        bank.imitate_the_example()
+        settings.PROCESSOR_URL = f"http://{bank.address}"
+        yield Shop(bank, monkeypatch)

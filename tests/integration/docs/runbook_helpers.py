@@ -2,16 +2,15 @@
 
 import re
 import shlex
-import sys
 from io import StringIO
-from types import ModuleType, SimpleNamespace
 
 from celery import shared_task
 from django.core import mail
 from django.core.management import call_command
-from rest_framework.test import APIRequestFactory, force_authenticate
+from rest_framework.test import APIClient
 
-from example_project.payments import models
+from django_idempotency.outbox import stage
+from example_project.payments import orders, tasks
 from example_project.payments.factories import OrderFactory
 from example_project.payments.models import Order
 from tests.support.payments.card_payments import let_time_pass
@@ -25,31 +24,28 @@ def mail_result(order):
 
 
 class Shop:
-    """The guide for any processor, with the runbook's changes to its orders."""
+    """The example's recipe for any processor, with the runbook's changes to its orders."""
 
     def __init__(self, bank, monkeypatch):
-        self.bank, self.monkeypatch = bank, monkeypatch
+        self.bank = bank
         self.order = OrderFactory.create()
-        self.app = ModuleType("shop")
-        monkeypatch.setitem(sys.modules, "shop", self.app)
-        monkeypatch.setitem(sys.modules, "shop.models", models)
-        monkeypatch.setitem(sys.modules, "shop.tasks", SimpleNamespace(mail_result=mail_result))
-        for name in ("orders", "operations", "views", "jobs"):
-            self.paste(name)
-        exec(find_recipe("runbook.md", "# shop/orders.py"), vars(self.app.orders))
+        fulfil = orders._fulfil
 
-    def paste(self, name):
-        module = ModuleType(f"shop.{name}")
-        module.__package__ = "shop"
-        code = find_recipe("processors.md", f"# shop/{name}.py")
-        exec(code.replace('"shop.pay_order"', '"shop.pay"'), vars(module))  # as the runbook's commands call it
-        setattr(self.app, name, module)
-        self.monkeypatch.setitem(sys.modules, module.__name__, module)
+        def fulfil_and_tell(order, payment):
+            fulfil(order, payment)
+            stage(mail_result, str(order.pk))
 
-    def pay(self, token="good", *, key="first"):
-        request = APIRequestFactory().post("/", {"token": token}, format="json", headers={"Idempotency-Key": key})
-        force_authenticate(request, self.order.owner)
-        return self.app.views.pay_order(request, pk=self.order.pk).status_code
+        monkeypatch.setattr(orders, "_fulfil", fulfil_and_tell)
+        monkeypatch.setattr(tasks, "mail_result", mail_result, raising=False)
+        changed = dict(vars(orders))
+        exec(find_recipe("runbook.md", "# payments/orders.py"), changed)
+        monkeypatch.setattr(orders, "reopen", changed["reopen"])
+
+    def pay(self, card="good", *, key="first"):
+        client = APIClient()
+        client.force_authenticate(self.order.owner)
+        url, body = f"/api/orders/{self.order.pk}/pay/", {"card": card, "amount": self.order.amount}
+        return client.post(url, body, format="json", headers={"Idempotency-Key": key}).status_code
 
     def read_status(self):
         return Order.objects.get().status

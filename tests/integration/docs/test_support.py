@@ -7,7 +7,7 @@ from django_idempotency.models import IdempotencyKey
 
 from .runbook_helpers import sweep_later
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server")]
 
 
 def test_the_owner_of_an_order_finds_its_payment_and_the_attempt_does_so_only_while_unfinished(shop, admin_client):
@@ -20,12 +20,12 @@ def test_the_owner_of_an_order_finds_its_payment_and_the_attempt_does_so_only_wh
     assert shop.pay() == 503
     order.refresh_from_db()
     assert finds(customer=order.owner.get_username())
-    assert finds(key=order.attempt)
+    assert finds(key=order.payment.attempt)
     assert not finds(key=str(order.pk))
 
     sweep_later()
     order.refresh_from_db()
     assert order.status == "paid"
     assert finds(customer=order.owner.get_username())
-    assert not finds(key=order.attempt)
-    assert not finds(key=order.charge)
+    assert not finds(key=order.payment.attempt)
+    assert not finds(key=order.payment.charge)
