@@ -16,9 +16,7 @@ def project(shop, settings, monkeypatch):
     monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)
     monkeypatch.setattr(claiming, "sleep", lambda seconds: time.sleep(0.03))
     with Bank() as processor:
-        project = Project(settings, monkeypatch, processor, shop.stripe)
-        with project.client:
-            yield project
+        yield Project(settings, monkeypatch, processor, shop.stripe)
 
 
 @pytest.fixture

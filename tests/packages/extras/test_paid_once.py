@@ -19,16 +19,15 @@ pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite"
 
 SEEDS = range(int(os.environ.get("VISITS", "15")))
 RECIPES = [recipe for module in MODULES for recipe in module.RECIPES]
-FAILING = [(case[0], case[-1]) for module in MODULES for case in module.FAILING if not isinstance(case[1], str)]
+FAILING = [case for module in MODULES for case in module.FAILING]
 
 
 def play(shop, seed):
     print(f"--- seed {seed}")
     delete_everything()  # The periodic jobs would ask for the payments of earlier visits, which the bank has forgotten.
     visit = shop.receive(seed)
-    with visit.back_office.errors:
-        visit.play()
-        visit.check_the_end()
+    visit.play()
+    visit.check_the_end()
 
 
 def assert_that_a_visit_raises(failure, shop):

@@ -7,6 +7,6 @@ Each module in ``MODULES`` has three names:
 - ``PLAYED``: the page and the name of each operation of the manual that these recipes run.
 """
 
-from . import batches, bookshop, invoices, processors, storefront
+from . import batches, bookshop, processors, storefront
 
-MODULES = [batches, bookshop, invoices, processors, storefront]
+MODULES = [batches, bookshop, processors, storefront]

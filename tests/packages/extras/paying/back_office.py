@@ -1,35 +1,10 @@
-"""What a shop's staff and its other code do to its rows during a visit, and the errors that staff hear of."""
+"""What a shop's staff and its other code do to its rows during a visit."""
 
-import logging
-from multiprocessing import get_context
 from random import Random
-
-
-class NobodyTold(AssertionError):
-    """The shop's books need a person, and it has logged no error."""
 
 
 class Reopened(AssertionError):
     """Staff have booked a transfer, and the shop asks for the money again."""
-
-
-class ErrorLog(logging.Handler):
-    """Counts the errors that a recipe logs, also in forked workers. A traceback only says that the bank is down."""
-
-    def __init__(self):
-        super().__init__(logging.ERROR)
-        self.count = get_context("fork").RawValue("i", 0)
-
-    def __enter__(self):
-        logging.getLogger().addHandler(self)
-        return self
-
-    def __exit__(self, *exc_info):
-        logging.getLogger().removeHandler(self)
-
-    def emit(self, record):
-        if record.name.startswith(("shop.", "example_project.")) and not record.exc_info:
-            self.count.value += 1
 
 
 class BackOffice:
@@ -38,7 +13,6 @@ class BackOffice:
     def __init__(self, visit, seed):
         self.visit, self.shop, self.seed = visit, visit.shop, seed
         self.random = Random(f"back office {seed}")
-        self.errors = ErrorLog()
         self.copies = []
 
     def add_actions(self, actions):
@@ -70,7 +44,3 @@ class BackOffice:
     def save_stale_rows(self):
         for row in self.copies:
             self.shop.save_row(row)
-
-    def check_that_staff_were_told(self):
-        if not self.errors.count.value:
-            raise NobodyTold

@@ -15,6 +15,7 @@ class Customer(Visit):
 
     def __init__(self, shop, seed):
         super().__init__(shop, seed, log_in("customer"))
+        self.opens_with_an_old_tab = seed % 5 == 3
         self.shown = {}
         """For each key, the order as the tab of that form shows it."""
 
@@ -30,6 +31,11 @@ class Customer(Visit):
             self.bank.approve_in_the_app: 1,
             self.let_a_stranger_pay: 1,
         }
+
+    def play(self):
+        if self.opens_with_an_old_tab:  # Later, the cart can seldom be changed.
+            self.change_the_cart()
+        super().play()
 
     def check_ledger(self):
         amounts = self.list_amounts()

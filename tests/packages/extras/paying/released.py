@@ -1,5 +1,6 @@
 """The recipe for any processor as 0.9.0 printed it, with a status in the order's row. Visitors must find its faults."""
 
+import subprocess
 import uuid
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -9,10 +10,13 @@ from django.apps import apps
 from django.conf import settings
 from django.db import connection, models
 
+from tests.support.repository.releases import RELEASES, ROOT
+from tests.support.repository.walkthrough import blocks_of
+
 from . import banks
 from .shop import Shop
 
-GUIDE = "docs/how-to/processors.md"
+GUIDE = f"{RELEASES['0.9.0']}:docs/how-to/processors.md"
 META = """
     class Meta:
         app_label = "released"
@@ -46,15 +50,19 @@ class ReleasedShop(Shop):
         self.app.jobs.settle_payments()
 
 
+def find_block(words):
+    page = subprocess.check_output(["git", "show", GUIDE], cwd=ROOT, text=True)
+    return next(block.text for block in blocks_of(page) if words in block.text)
+
+
 @contextmanager
 def open_released_shop(project, **options):
-    project.release = "0.9.0"
     project.monkeypatch.setitem(apps.all_models, "released", {})
-    code = project.find_block(GUIDE, "class Order(models.Model)") + META
+    code = find_block("class Order(models.Model)") + META
     model = project.paste("models", code, models=models, settings=settings, uuid=uuid).Order
     model._meta.get_field("owner").db_constraint = False  # Users are deleted before each visit.
     for name in ("orders", "operations", "jobs", "views"):
-        project.paste(name, project.find_block(GUIDE, f"# shop/{name}.py"))
+        project.paste(name, find_block(f"# shop/{name}.py"))
     project.serve(project.app.views.pay_order, "orders/<pk>/pay/")
 
     with connection.schema_editor() as editor:

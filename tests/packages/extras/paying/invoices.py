@@ -1,3 +1,0 @@
-"""Its recipe has been dropped."""
-
-RECIPES, FAILING, PLAYED = [], [], set()
