@@ -40,12 +40,15 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
     assert sorted(StagedTask.objects.values_list("failures", flat=True)) == [0, 0, 1, 1]
 
     let_time_pass()
-    broker.send("django_idempotency.tasks.sweep")
+    # Before a worker can report on the task that was sent, so that it is delivered twice.
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.sites.celery_settings", "DATABASE_URL": url_of_tests()}
+    sweep = [sys.executable, "-m", "django", "idempotency", "sweep"]
+    subprocess.run(sweep, env=os.environ | broker.environment | environment, check=True)
     worker = start("worker", LOG_LEVEL="INFO")
-    eventually(lambda: worker.log().count("succeeded in") >= 6, "the sweep and five deliveries end", within=90)
+    eventually(lambda: worker.log().count("succeeded in") >= 5, "five deliveries end", within=90)
     eventually(lambda: all(map(invoices.written, range(1, 5))), "all have an effect")
     assert [invoices.written(order) for order in range(5)] == [0, 1, 1, 1, 1]
-    assert not StagedTask.objects.exists()
+    eventually(lambda: not StagedTask.objects.exists(), "the worker has reported on all")
 
 
 def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed_on_server, broker):
@@ -53,4 +56,4 @@ def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed_
     hurried = "import django_idempotency.outbox.sending as s; s._FOREGROUND_SECONDS = 0; place("
     code = PLACE.format(1).replace("place(", hurried)
     subprocess.run([sys.executable, "-c", code], env=os.environ | broker.environment | environment, check=True)
-    assert not StagedTask.objects.exists()
+    assert StagedTask.objects.get().expected_at is not None  # It is sent, and waits for its report.
