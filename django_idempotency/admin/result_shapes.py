@@ -26,10 +26,11 @@ def find_result_shape(key: Any, *, declined: bool) -> str:
     answered = {f"steps__{position}__{name}": value for name, value in wanted.items()}
     others = claims_in_flight(key._state.db).filter(operation=key.operation, **answered)
     with time_limit(others.db):
-        other = others.order_by("-claimed_at").values_list("pk", "operation", "parameters", "steps").first()
+        other = others.order_by("-claimed_at").values_list("pk", "parameters", "steps").first()
     if other is not None:
         with suppress(CannotDecrypt):
-            _parameters, steps = read_progress(*other)
+            pk, parameters, steps = other
+            _parameters, steps = read_progress(pk, key.operation, parameters, steps)
             return json.dumps(_hide_values(steps[position]["result"]), indent=2, ensure_ascii=False)
     return ""
 

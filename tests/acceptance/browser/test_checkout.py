@@ -127,7 +127,7 @@ def test_with_protection_there_is_one_charge_and_without_there_may_be_two(browse
 def test_what_a_browser_repeats_by_itself_is_not_a_second_try(browser, processor):
     """Chromium does so on a connection that it had opened before."""
     customer = httpx.post(f"{browser.server}/checkout/customers/", trust_env=False, timeout=60).json()
-    body = {"card": "good"}
+    body = {"card": "good", "amount": 20_00}
     headers = {
         "Authorization": f"Token {customer['token']}",
         "Content-Type": "application/json",
