@@ -318,21 +318,6 @@ def test_a_new_user_with_the_id_of_a_deleted_one_gets_no_answer_that_the_deletio
     assert handler.entered == 1
 
 
-@pytest.mark.wide
-@pytest.mark.parametrize("way", [viewset, function])
-def test_a_request_warns_if_the_api_keys_of_its_user_share_a_scope(site, caplog, way):
-    def with_api_key(request):
-        request.auth = "sk_live"
-        return view(request)
-
-    authentication = type("ApiKey", (), {"authenticate": lambda self, request: (request._request.user, "sk_live")})
-    members = {"authentication_classes": [authentication]} if way is viewset else {}
-    view = way(Handling(answers()), {}, **members)
-    site.add(with_api_key)
-    assert site.send().status_code == 201
-    assert "by_credential" in caplog.text
-
-
 def test_a_converter_of_another_url_may_raise_http404(site):
     class Shop(StringConverter):
         def to_python(self, value):

@@ -68,7 +68,7 @@ def test_the_publication_of_the_guide_has_the_rows_of_the_project_and_no_records
     def streamed(publication, messages):
         options = f"'proto_version', '1', 'publication_names', '{publication}', 'messages', '{messages}'"
         data = query(primary, f"SELECT data FROM pg_logical_slot_peek_binary_changes('slot', NULL, NULL, {options})")
-        signs = {"row": b"own row", "body": b"recorded body".hex().encode(), "message": f"{prefix}\0".encode()}
+        signs = {"row": b"own row", "record": b":RUN", "message": f"{prefix}\0".encode()}
         return {name for name, sign in signs.items() if sign in b"".join(data)}
 
     debezium = dict(line.split("=") for line in find_recipe("databases.md", "plugin", language="properties").split())
@@ -78,7 +78,7 @@ def test_the_publication_of_the_guide_has_the_rows_of_the_project_and_no_records
     query(primary, "SELECT pg_create_logical_replication_slot('slot', 'pgoutput')")
     manage(primary, "shell", "-c", CALL % "publication").check_returncode()
 
-    assert streamed("everything", messages=True) == {"row", "body", "message"}
+    assert streamed("everything", messages=True) == {"row", "record", "message"}
     assert streamed("shop", messages=True) == {"row", "message"}
     assert streamed("shop", messages=False) == {"row"}
     tables = "SELECT schemaname || '.' || tablename FROM pg_publication_tables WHERE pubname = '%s'"

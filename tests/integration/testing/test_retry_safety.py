@@ -252,9 +252,9 @@ def test_another_caller_who_is_not_let_in_proves_nothing(check, account):
 
 def test_callers_who_differ_by_a_header_and_share_a_scope(fault_of, check):
     view = idempotent_view(scope=lambda request: "a partner", endpoint="pay")(pay)
-    keys = {"headers": {"X-Api-Key": "one"}, "other_headers": {"X-Api-Key": "another"}}
+    keys = {"headers": {"X-Partner": "one"}, "other_headers": {"X-Partner": "another"}}
     assert "Another caller got" in fault_of(view, user=None, **keys)
-    own = idempotent_view(scope=lambda request: request.headers["X-Api-Key"], endpoint="pay")(pay)
+    own = idempotent_view(scope=lambda request: request.headers["X-Partner"], endpoint="pay")(pay)
     assert not any("caller" in each for each in check(own, user=None, **keys).not_tried)
 
 

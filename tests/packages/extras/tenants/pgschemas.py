@@ -11,6 +11,7 @@ SHARED = ["django_pgschemas", "django_idempotency"]
 OF_TENANTS = ["django.contrib.contenttypes", "django.contrib.auth", "django.contrib.sessions"]
 
 settings.configure(
+    SECRET_KEY="for tests",
     DATABASES={"default": environ.Env().db() | {"ENGINE": "django_pgschemas.postgresql"}},
     DATABASE_ROUTERS=["django_pgschemas.routers.TenantAppsRouter"],
     INSTALLED_APPS=[*SHARED, *OF_TENANTS],

@@ -19,6 +19,7 @@ def by_tenant_and_user(request):
 
 
 settings.configure(
+    SECRET_KEY="for tests",
     ALLOWED_HOSTS=["*"],
     DATABASES={"default": environ.Env().db() | {"ENGINE": "django_tenants.postgresql_backend"}},
     DATABASE_ROUTERS=["django_tenants.routers.TenantSyncRouter"],
