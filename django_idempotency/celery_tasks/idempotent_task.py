@@ -257,10 +257,14 @@ class IdempotentTask(HookedTask):
         has_same_args = list(retry.sig.args) == list(self.request.args or ())
         return has_same_args and retry.sig.kwargs == (self.request.kwargs or {})
 
+    @property
+    def has_default_resend_after(self) -> bool:
+        return self.resend_after is _RESEND_AFTER
+
     def find_resend_limits(self) -> tuple[float, float]:
         """Return the seconds until the first copy of a message, and those after which no copy is safe any more."""
         has_steady_key = getattr(type(self).run, "once_has_template", False)
-        if self.resend_after is _RESEND_AFTER and not has_steady_key:
+        if self.has_default_resend_after and not has_steady_key:
             return _LIST_AFTER.total_seconds(), 0.0  # A callable may make another key in each run.
         longest_wait = self._find_policy().longest_pause
         wanted = self.resend_after or timedelta.max

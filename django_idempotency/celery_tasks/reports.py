@@ -58,7 +58,7 @@ def ignore_needless_message(task: Any) -> None:
 
 
 def _find_capture_time(request: Any) -> float | None:
-    """Return when a task was staged, or None if no row waits for its report."""
+    """Return when a task was staged, or None if its message does not say that it has a row."""
     captured_at: float | None = (_read_header(request, KEPT_HEADER) or {}).get(request.id)
     return captured_at
 
@@ -75,7 +75,10 @@ def _require_row(staged_id: UUID, **conditions: Any) -> None:
 
 @signals.task_postrun.connect
 def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: Any) -> None:
-    if not _is_kept(sender) or not _find_capture_time(sender.request) or isinstance(retval, NeedlessMessage):
+    if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessMessage):
+        return
+    # Most messages were not staged, and need no query. But format 6 has sent tasks with resend_after unmarked.
+    if sender.has_default_resend_after and not _find_capture_time(sender.request):
         return
     retry = sender.request.get(SENT, retval)  # A task may send its retry, and then end in another way.
     is_refusal = isinstance(retval, Declined) and sender.request.get(ANSWERED)
