@@ -16,7 +16,6 @@ OPTIONS = {
     "base": IdempotentTask,
     "autoretry_for": (Exception,),
     "give_up_after": timedelta(hours=12),
-    "resend_after": timedelta(minutes=5),
 }
 
 

@@ -16,7 +16,5 @@ make_task = shared_task(
     # Celery drops a task that fails, so retry after any error. Otherwise the receipt would be lost.
     autoretry_for=(Exception,),
     give_up_after=timedelta(days=7),
-    # A broker can lose a message too, so keep the task in the database until it has run.
-    resend_after=timedelta(minutes=5),
 )
 receipt = make_task(receipts.receipt)

@@ -15,6 +15,5 @@ make_task = shared_task(
     name="payouts.pay_out",
     autoretry_for=(Exception,),
     give_up_after=timedelta(hours=13),  # An hour longer than the operation.
-    resend_after=timedelta(minutes=5),
 )
 pay_out = make_task(operations.pay_out)

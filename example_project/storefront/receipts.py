@@ -13,7 +13,6 @@ from .models import Order
     base=IdempotentTask,
     autoretry_for=(Exception,),
     give_up_after=timedelta(hours=12),
-    resend_after=timedelta(minutes=5),
 )
 @once(key="{order_id}")
 def send_receipt(order_id: int) -> None:
