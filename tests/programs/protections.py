@@ -191,7 +191,9 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "probe of msgspec": (Edit("core/fast_json.py", "repr(_rewrite_with_msgspec(_PROBE)) == repr(expected)", "True"),),
     "body of the view": (Edit("drf/parsing.py", "if raw == compared:", "if True:"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
-    "unknown status in an export": (Edit("management/exports/charges.py", "in self._failed", '!= "paid"'),),
+    "unknown status in an export": (
+        Edit("management/exports/formats.py", ".casefold(), Kind.CHARGED)", ".casefold(), Kind.FAILED)"),
+    ),
 }
 
 EXPECTED_IN = {
