@@ -6,9 +6,17 @@ from django.core.management import CommandError
 from django.db import migrations
 from django.db.models import OuterRef, Subquery
 
+KNOWN_STATUSES = ("open", "paid", "canceled")
+
 
 def refuse_what_would_be_lost(apps: Any, schema_editor: Any) -> None:
     alias = schema_editor.connection.alias
+    orders = apps.get_model("storefront", "Order").objects.using(alias)
+    if unknown := set(orders.exclude(status__in=KNOWN_STATUSES).values_list("status", flat=True)):
+        raise CommandError(
+            f"Orders that are {sorted(unknown)} would lose their status, and could be paid again. Handle them in this "
+            'migration, or make them "paid" or "canceled". Then migrate again.'
+        )
     invoices = apps.get_model("storefront", "Invoice").objects.using(alias).filter(status="paying")
     if paying := list(invoices.values_list("pk", flat=True)):
         raise CommandError(

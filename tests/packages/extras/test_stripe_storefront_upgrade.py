@@ -134,6 +134,15 @@ def test_the_migration_waits_for_a_payment_that_the_new_code_would_lose(run, rel
     assert run(ROOT, "migrate()\nresult = models.Order.objects.get(pk=8).status") == "open"
 
 
+def test_the_migration_waits_until_no_order_has_a_status_of_the_shops_own(run, released):
+    run(released, "migrate()\nadd_order(1, 'shipped')\nadd_order(2, 'cancelled')\nadd_order(3)")
+    refusal = run(ROOT, "try:\n    migrate()\nexcept CommandError as error:\n    result = str(error)")
+    assert "['cancelled', 'shipped']" in refusal
+    for own, known in [("shipped", "paid"), ("cancelled", "canceled")]:
+        run(released, f"models.Order.objects.filter(status={own!r}).update(status={known!r})")
+    assert run(ROOT, READ)["orders"] == ["paid", "canceled", "open"]
+
+
 BEGIN = """
 migrate()
 for pk, card in enumerate(["card", "declined", "sepa"], 1):
