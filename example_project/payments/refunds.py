@@ -22,10 +22,17 @@ logger = logging.getLogger(__name__)
 
 
 def sum_dashboard_refunds(payment: Payment) -> int:
-    """Ask the processor what staff have refunded there. It counts towards the total, or it would be sent again."""
+    """Ask the processor what staff have refunded there. It counts towards the total, or it would be sent again.
+
+    The same list shows which booked refunds have failed since. They are reversed here, so that they no longer count.
+    """
     # The processor is asked first, so that each refund of the shop that it lists has its row by the second query.
-    made = [refund for refund in gateway.list_refunds(payment.charge) if refund["status"] not in gateway.FAILED]
+    listed = gateway.list_refunds(payment.charge)
     own = set(payment.refunds.values_list("attempt", flat=True))
+    for refund in listed:
+        if refund["status"] in gateway.FAILED and refund["reference"] in own:
+            reverse(payment.order_id, refund["reference"])
+    made = [refund for refund in listed if refund["status"] not in gateway.FAILED]
     return sum(refund["amount"] for refund in made if refund["reference"] not in own)
 
 
@@ -93,3 +100,15 @@ def fail(order: UUID | str, attempt: str) -> None:
     locked = orders.lock(order)
     if OrderRefund.objects.filter(payment__order=locked, attempt=attempt, status="refunding").update(status="failed"):
         logger.error("The refund %s of %s has failed. The customer has not got the money.", attempt, locked)
+
+
+@transaction.atomic
+def reverse(order: UUID | str, attempt: str) -> None:
+    """Take back the booking of a refund that has failed after it had succeeded, unless that is done."""
+    locked = orders.lock(order)
+    refund = OrderRefund.objects.filter(payment__order=locked, attempt=attempt, status="refunded").first()
+    if refund is not None:
+        refund.status = "failed"
+        refund.save()
+        orders.post_to_ledger(locked, refund.amount)
+        logger.error("The refund %s of %s has failed after it was booked. The customer lacks it.", attempt, locked)

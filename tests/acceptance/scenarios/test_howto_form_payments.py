@@ -22,7 +22,7 @@ from django_idempotency.operations import Happened
 from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
 from example_project.payments import gateway, jobs, orders, refunds
-from example_project.payments.models import Order, OrderRefund, Payment
+from example_project.payments.models import LedgerEntry, Order, OrderRefund, Payment
 from tests.support.payments.card_payments import let_time_pass, record
 from tests.support.sites.form_shop import Processor
 
@@ -254,6 +254,16 @@ def test_a_pending_refund_keeps_others_out_until_the_job_settles_it(refund, proc
     processor.slow_status = at_the_bank
     jobs.settle_payments()
     assert list_refunds() == [(10_00, status)]
+
+
+def test_a_refund_that_fails_after_it_was_booked_is_reversed_once_and_can_be_made_up(refund, processor, caplog):
+    assert [refund(3_00), refund(5_00)] == [REFUNDED, REFUNDED]
+    processor.returned.add(OrderRefund.objects.get(amount=3_00).attempt)
+    assert [refund(10_00), refund(10_00)] == [REFUNDED, REFUSED]
+    assert list_refunds() == [(3_00, "failed"), (2_00, "refunded"), (8_00, "refunded")]
+    revenue = LedgerEntry.objects.filter(account__kind="revenue").order_by("pk")
+    assert [entry.amount for entry in revenue] == [-3_00, -2_00, 3_00, -8_00]
+    assert caplog.text.count("has failed after it was booked") == 1
 
 
 def test_the_query_for_staff_finds_a_refund_by_its_own_age(refund, processor, order):

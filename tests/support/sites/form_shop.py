@@ -18,6 +18,8 @@ class Processor:
         self.asked = []
         self.executed = {}
         self.slow_status = "pending"
+        self.returned = set()
+        """The keys of refunds that have failed after they had succeeded."""
 
     def replace_gateway(self, setattr):
         for name in ("charge", "refund", "list_charges", "list_refunds"):
@@ -40,6 +42,8 @@ class Processor:
         ]
 
     def _describe(self, key):
+        if key in self.returned:
+            return {"id": f"ch_{key}", "status": "failed"}
         return {"id": f"ch_{key}", "status": self.slow_status if "slow" in str(self.executed[key]) else "succeeded"}
 
     def _execute(self, key, request, *, is_declined=False):

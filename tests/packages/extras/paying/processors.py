@@ -158,7 +158,10 @@ class RefundingProcessor(Processor):
             self.server.refund("by hand", {"charge": CHARGE, "amount": REFUNDED_BY_HAND, "reference": None}, None)
 
     def return_a_refund(self):
-        """The recipe has no webhook, so it cannot learn of this. The guide leaves it to staff."""
+        for refund in self.server.refunds:
+            if refund["status"] == "succeeded":
+                refund["status"] = "failed"
+                return
 
 
 @dataclass
