@@ -77,6 +77,9 @@ class DecisionPages(KeyPages):
             return HttpResponseRedirect(self.address(database_of(request), "changelist"))
         if not decision.is_permitted(request, key):
             raise PermissionDenied
+        if request.method != "POST" and (why := _explain_closed_call(key, decision)):
+            self.message_user(request, why, messages.ERROR)
+            return HttpResponseRedirect(self.address_of(key))
         if request.method != "POST" and not _has_expired(key):
             refusal = Refusal.SEALED if key.lease_expires_at is None else Refusal.ALIVE
             self.message_user(request, explain_refusal(refusal), messages.ERROR)
@@ -90,7 +93,7 @@ class DecisionPages(KeyPages):
         try:
             self._carry_out(request, key, decision, form)
         except ResultRejected as rejected:
-            text = _("The operation failed with this result: %s. Correct it, and enter it again.")
+            text = _("The operation failed with the result that was entered: %s. Correct it, and enter it again.")
             self.message_user(request, text % rejected, messages.ERROR)
             is_rejected = True
         now = self.get_object(request, unquote(object_id))
@@ -101,7 +104,7 @@ class DecisionPages(KeyPages):
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:
-        from .deferred import Refused, describe
+        from .deferred import Refused, ResultRejected, describe, find_rejection
 
         done = decision.write_history(form.cleaned_data)
         try:
@@ -109,6 +112,9 @@ class DecisionPages(KeyPages):
                 key, form.seen(key.pk), lambda: self.log_change(request, key, done), form.cleaned_data
             )
         except Refused as refused:
+            rejection = find_rejection(key._state.db, form.seen(key.pk))
+            if rejection is not None and _was_sent_before(request, str(key.pk), decision, form):
+                raise ResultRejected(rejection) from None
             self._refuse(request, str(key.pk), decision, form, refused.reason)
             return
         except IdempotencyError as error:
@@ -123,20 +129,19 @@ class DecisionPages(KeyPages):
         self, request: HttpRequest, pk: str, decision: ManualDecision, form: DecisionForm, refusal: Refusal
     ) -> None:
         """Say why nothing was done. After a double click, say instead what the first click has done."""
-        from .deferred import Refusal, count_own_entries
+        from .deferred import Refusal
 
-        if form.is_valid():
-            done = decision.write_history(form.cleaned_data)
-            # No form is shown before the lease has expired, so an older entry is that of another form.
-            if count_own_entries(request, done, since=form.cleaned_data["lease_expires_at"], object_id=pk):
-                text = _("The form was sent more than once, and carried out the first time: “%s”") % done
-                if refusal in (Refusal.SEALED, Refusal.GONE):
-                    self.message_user(request, text, messages.SUCCESS)
-                else:
-                    unfinished = _("The request is not finished yet. Reload this page to see how it stands.")
-                    self.message_user(request, f"{text} {unfinished}", messages.WARNING)
-                return
-        self.message_user(request, explain_refusal(refusal), messages.ERROR)
+        closed_call = _explain_closed_call(self.get_object(request, pk), decision)
+        if not _was_sent_before(request, pk, decision, form):
+            self.message_user(request, closed_call or explain_refusal(refusal), messages.ERROR)
+            return
+        done = decision.write_history(form.cleaned_data)
+        text = _("The form was sent more than once, and carried out the first time: “%s”") % done
+        if refusal in (Refusal.SEALED, Refusal.GONE):
+            self.message_user(request, text, messages.SUCCESS)
+        else:
+            unfinished = closed_call or _("The request is not finished yet. Reload this page to see how it stands.")
+            self.message_user(request, f"{text} {unfinished}", messages.WARNING)
 
     def _ask(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> HttpResponse:
         context = {
@@ -153,6 +158,29 @@ class DecisionPages(KeyPages):
             "facts": [(name, value) for name, value in _facts(key) if value not in (None, "")],
         }
         return self.render(request, "decision.html", context)
+
+
+def _was_sent_before(request: HttpRequest, pk: str, decision: ManualDecision, form: DecisionForm) -> bool:
+    from .deferred import count_own_entries
+
+    if not form.is_valid():
+        return False
+    done = decision.write_history(form.cleaned_data)
+    # No form is shown before the lease has expired, so an older entry is that of another form.
+    return count_own_entries(request, done, since=form.cleaned_data["lease_expires_at"], object_id=pk) > 0
+
+
+def _explain_closed_call(key: Any, decision: ManualDecision) -> str:
+    """Return what to do instead, if the decision answers a call, and the operation has stopped with none open."""
+    if key is None or key.lease_expires_at is None or decision.applies_to(key):
+        return ""
+    if not key.held_reason and not _has_expired(key):  # It is still running.
+        return ""
+    return _(
+        "No call waits for a result. One that a later step has used cannot be changed, because that could double an "
+        "effect. Fix what stops the operation and choose “Check again now”, or choose “Record the answer” and correct "
+        "your own rows."
+    )
 
 
 def _note_version(key: Any) -> dict[str, Any]:

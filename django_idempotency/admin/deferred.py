@@ -5,7 +5,7 @@ Methods import from this module, and not from those that it names. A second thre
 
 from ..operations.hold_reasons import describe
 from ..outbox.staged_tasks import measure_backlog, select_unsent
-from ..recovery.decisions import Refusal, Refused, ResultRejected
+from ..recovery.decisions import Refusal, Refused, ResultRejected, find_rejection
 from ..recovery.resuming import count_resumable, resume_keys, select_keys, word_entry
 from ..support.finding import find_by_ids
 from ..support.repeats import find_repeats, may_be_double
@@ -17,7 +17,7 @@ from .story import count_own_entries, describe_told, summarize, tell_decisions, 
 
 __all__ = [
     "MANUAL_DECISIONS", "Refusal", "Refused", "ResultRejected", "SweepNow", "count_own_entries", "count_resumable",
-    "describe", "describe_told", "find_by_ids", "find_references", "find_repeats", "may_be_double", "measure_backlog",
-    "resume_keys", "select_keys", "select_unsent", "show_dashboard", "show_search", "show_store", "summarize",
-    "tell_decisions", "tell_story", "word_entry",
+    "describe", "describe_told", "find_by_ids", "find_references", "find_rejection", "find_repeats", "may_be_double",
+    "measure_backlog", "resume_keys", "select_keys", "select_unsent", "show_dashboard", "show_search", "show_store",
+    "summarize", "tell_decisions", "tell_story", "word_entry",
 ]  # fmt: skip

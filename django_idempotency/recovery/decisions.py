@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from enum import Enum
 from typing import Any
-from uuid import uuid4
+from uuid import UUID, uuid4, uuid5
 
 from django.db import connections, transaction
 
 from ..conf import current
-from ..core.causes import Cause, Reason
+from ..core.causes import Cause, Reason, read_reason
 from ..core.contexts import contextmanager
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
@@ -36,6 +36,9 @@ logger = logging.getLogger("django_idempotency")
 
 STATUSES = range(200, 500)
 """The statuses that can be recorded. A 5xx says that the same request may succeed later. A record rules that out."""
+
+_REJECTED = "the operation failed with the result that was entered ("
+_ENTER_AGAIN = "); correct it and enter it again"
 
 
 class Refusal(str, Enum):
@@ -146,7 +149,7 @@ def answer_by_person(
     load_operations()
     store = store_for(alias)
     with _deciding(store, seen, note):
-        before = _take_over(store, seen)
+        before = _take_over(store, seen, _derive_token(seen))
         record = record_answer(store, before, derived_key, outcome)
         if record is None:
             raise _NotAsSeen
@@ -163,13 +166,29 @@ def answer_by_person(
     return swept
 
 
+def find_rejection(alias: str, seen: ClaimVersion) -> str | None:
+    """Return the error for which the answer to ``seen`` was taken back, unless the claim has been taken over since."""
+    record = store_for(alias).find(seen.id)
+    if record is None or record.owner_token != _derive_token(seen):
+        return None
+    reason = read_reason(record.held_reason)
+    if reason is None or not reason.startswith(_REJECTED):
+        return None
+    return reason.removeprefix(_REJECTED).removesuffix(_ENTER_AGAIN)
+
+
+def _derive_token(seen: ClaimVersion) -> UUID:
+    """Return the owner token by which an answer is recognised later. A version is taken over once, so it is unique."""
+    return uuid5(seen.owner_token, "answer")
+
+
 def _find_cause(swept: SweptClaim) -> Cause:
     return swept.reason.cause if isinstance(swept.reason, Reason) else Cause.OTHER
 
 
 def _take_answer_back(store: Store, before: Record, answered: Record, swept: SweptClaim) -> bool:
     """Let the person correct a result that the operation has failed with. Return False if a later step relies on it."""
-    text = f"the operation failed with the result that was entered ({swept.reason}); correct it and enter it again"
+    text = f"{_REJECTED}{swept.reason}{_ENTER_AGAIN}"
     with transaction.atomic(using=store.alias):
         # This locks the record before it is read: the COMMIT of a phase that seems to have failed may be under way.
         is_owner = store.hold(before.id, before.owner_token, Reason(text, Cause.CODE_ERROR), sweep_after=None)
@@ -184,13 +203,14 @@ def _take_answer_back(store: Store, before: Record, answered: Record, swept: Swe
 
 def _leave_to_person(store: Store, record: Record, swept: SweptClaim) -> SweptClaim:
     """The result cannot be taken back any more, and each sweep would fail with it in the same way."""
-    if not store.hold(record.id, record.owner_token, swept.reason, sweep_after=None):
+    # Nothing works on the claim any more, and a live lease would refuse the person's next decision.
+    if not store.hold(record.id, record.owner_token, swept.reason, sweep_after=None, end_lease=True):
         return swept
     return replace(swept, outcome=SweepOutcome.NEEDS_REVIEW)
 
 
-def _take_over(store: Store, seen: ClaimVersion) -> Record:
-    record = store.take_seen(seen, uuid4(), lease=current().LEASE.total_seconds())
+def _take_over(store: Store, seen: ClaimVersion, owner_token: UUID | None = None) -> Record:
+    record = store.take_seen(seen, owner_token or uuid4(), lease=current().LEASE.total_seconds())
     if record is None:
         raise _NotAsSeen
     return record

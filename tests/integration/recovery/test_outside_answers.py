@@ -24,7 +24,7 @@ from django_idempotency.operations import Declined, DidNotHappen, Happened, MayN
 from django_idempotency.recovery import answer_call
 from django_idempotency.testing import recover_operations
 from django_idempotency.webhooks import webhook_policy
-from tests.integration.admin.action_helpers import decide, now, page_of, staff, told
+from tests.integration.admin.action_helpers import decide, decision, now, page_of, staff, told
 from tests.support.databases.records import stored_response
 from tests.support.databases.reviews import ids_in_review
 from tests.support.payments.checkouts import Checkout
@@ -182,6 +182,53 @@ def test_a_result_is_taken_back_whatever_the_operation_fails_with(db, no_operati
     assert asked.context["form"]["result"].value() == '"bad"'
     assert ids_in_review() == {key.pk}
     assert "is finished" in told(decide(person, now(key), "succeeded", result='"good"'))
+    assert len(outside.sent) == 1
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("slug", ["succeeded", "failed"])
+def test_a_double_click_on_a_rejected_result_shows_the_rejection_and_the_form(db, no_operations, outside, slug):
+    @operation("tests.payout")
+    def payout(op):
+        try:
+            result = op.call("send", outside.send)
+        except Declined as declined:
+            result = declined.result
+        return op.finish(lambda: result["id"])
+
+    key, person = held(payout), staff("view", "resolve")
+    first, second = (decide(person, key, slug, result='"bad"') for _click in range(2))
+    assert "TypeError" in told(second)
+    assert told(second) == told(first)
+    assert "has changed" in told(decide(staff("view", "resolve", username="other"), key, slug, result="1"))
+    corrected = second.context["form"].initial | {"result": '{"id": "po_1"}'}
+    assert "is finished" in told(person.post(page_of(key, slug), corrected, follow=True))
+    assert len(outside.sent) == 1
+
+
+@pytest.mark.wide
+def test_the_next_try_after_a_used_result_names_decisions_that_work_at_once(db, no_operations, outside):
+    book = Mock(side_effect=[IntegrityError, "booked"])
+
+    @operation("tests.payout")
+    def payout(op):
+        result = op.call("send", outside.send)
+        op.phase("note", lambda: result)
+        return op.finish(lambda: book(result))
+
+    key, person = held(payout), staff("view", "resolve", "change")
+    page = page_of(key, "succeeded")
+    person.post(page, decision(key, "succeeded", result='"first"'), follow=True)
+    for next_try in (
+        person.get(page, follow=True),
+        person.post(page, decision(key, "succeeded", result='"second"'), follow=True),
+        person.post(page, decision(now(key), "succeeded", result='"second"', reason="Corrected."), follow=True),
+    ):
+        assert "cannot be changed" in told(next_try)
+        assert page_of(key, "sweep") in next_try.text
+        assert page_of(key, "resolve") in next_try.text
+    assert "is finished" in told(decide(person, now(key), "sweep"))
+    book.assert_called_with("first")
     assert len(outside.sent) == 1
 
 
