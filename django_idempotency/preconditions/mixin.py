@@ -9,7 +9,7 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist, ValidationError as InvalidValue
-from django.db import IntegrityError, router, transaction
+from django.db import IntegrityError, connections, router, transaction
 from django.db.models import Field, Model
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.request import Request
@@ -31,9 +31,11 @@ from ..drf.objects import (
 from ..drf.schema import show_contract
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
+from ..transactions.watching import watch_connections
 from .actions import RunningAction
 from .chosen_ids import find_id_fields, refuse_overwriting
 from .etags import PreconditionFailed, has_tag, matches_row, name_model, name_state, read_versions, set_cacheable_etag
+from .own_updates import OwnUpdates
 from .row_digests import describe_values, digest_shown_row
 from .saves import increment_on_save
 from .versions import LockedVersion, find_version_field
@@ -90,6 +92,7 @@ class PreconditionMixin(_Base):
             setattr(self, name, self._make_action_conditional(getattr(self, name)))
         # A router passes the arguments of @action. The attribute of the class is for update and destroy.
         self._action_requires_tag = bool(kwargs.get("precondition_required"))
+        self._own_updates = OwnUpdates()
 
     @classmethod
     def as_view(cls, *args: Any, **initkwargs: Any) -> Any:
@@ -97,6 +100,10 @@ class PreconditionMixin(_Base):
             raise TypeError(f"{cls.__name__}: PreconditionMixin needs a GenericAPIView or a GenericViewSet.")
         show_contract(cls)
         return super().as_view(*args, **initkwargs)
+
+    def dispatch(self, request: Any, *args: Any, **kwargs: Any) -> Any:
+        with watch_connections(self._own_updates, connections if self.detect_changes else ()):
+            return super().dispatch(request, *args, **kwargs)
 
     def get_serializer(self, *args: Any, **kwargs: Any) -> Any:
         serializer = self._last_serializer = super().get_serializer(*args, **kwargs)
@@ -161,7 +168,7 @@ class PreconditionMixin(_Base):
         if self._own_row_digest:
             return self._own_row_digest
         loaded, values = self._as_loaded or (None, {})
-        return digest_shown_row(instance, field, values if loaded is instance else {})
+        return digest_shown_row(instance, field, values if loaded is instance else {}, self._own_updates)
 
     def _require_version_field(self, instance: Model) -> Field[Any, Any]:
         if field := find_version_field(instance, self.version_field):
@@ -212,7 +219,7 @@ class PreconditionMixin(_Base):
             return version
         self._check_preconditions(version)
         if action:
-            action.accept(version)
+            action.accept(version, is_edit=self._is_changing)
         elif has_tag(self.request) and self.detect_changes:
             slot, *_ = version.reserve()
             slot.release()  # The row stays locked until its version has risen.

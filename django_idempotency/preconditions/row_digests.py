@@ -3,16 +3,19 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Mapping
+from decimal import Decimal
 from typing import Any
 
 from django.core.exceptions import ValidationError
 from django.db import connections
-from django.db.models import ExpressionWrapper, F, Field, Model, QuerySet
+from django.db.models import DecimalField, ExpressionWrapper, F, Field, JSONField, Model, QuerySet
 from django.utils.crypto import salted_hmac
 
 from ..internals.django.db import cannot_commit
+from .own_updates import OwnUpdates
 
 logger = logging.getLogger("django_idempotency")
 
@@ -28,12 +31,15 @@ def digest_locked_row(instance: Model, version_field: Field[Any, Any], alias: st
     return OF_NO_ROW if values is None else _digest(values)
 
 
-def digest_shown_row(instance: Model, version_field: Field[Any, Any], as_loaded: Mapping[str, str]) -> str:
+def digest_shown_row(
+    instance: Model, version_field: Field[Any, Any], as_loaded: Mapping[str, str], updates: OwnUpdates
+) -> str:
     """Return the digest of the row, unless it holds something that the instance does not show.
 
     A webhook may have changed the row since it was loaded, and the tag must not vouch for what its client has not seen.
 
     :param as_loaded: from ``describe_values``. What the view has changed only for its response is no difference.
+    :param updates: nor is what the request itself has stored.
     """
     alias = instance._state.db
     if alias is None or (connections[alias].in_atomic_block and cannot_commit(connections[alias])):
@@ -44,7 +50,13 @@ def digest_shown_row(instance: Model, version_field: Field[Any, Any], as_loaded:
         return OF_NO_ROW
     for field in _find_loaded_fields(instance):
         value = getattr(stored, field.attname)
-        if field != version_field and repr(value) != as_loaded.get(field.attname) and _differs(instance, field, value):
+        if field == version_field or repr(value) == as_loaded.get(field.attname):
+            continue
+        if not _differs(field, getattr(instance, field.attname), value):
+            continue
+        as_parameter = field.get_db_prep_save(value, connections[alias])
+        sent = updates.find_values(instance, field, alias)
+        if all(each != as_parameter and _differs(field, each, value) for each in sent):
             logger.info("An ETag is sent stale, because the row has another value of %s than its instance.", field)
             return OF_NO_ROW
     return _digest([getattr(stored, name) for name in columns])
@@ -64,17 +76,26 @@ def _find_stored_fields(instance: Model) -> list[Field[Any, Any]]:
     return [field for field in instance._meta.concrete_fields if not field.generated]
 
 
-def _differs(instance: Model, field: Field[Any, Any], stored: object) -> bool:
-    shown = getattr(instance, field.attname)
+def _differs(field: Field[Any, Any], shown: object, stored: object) -> bool:
     if hasattr(shown, "resolve_expression") or repr(shown) == repr(stored):  # NaN is not equal to itself.
         return False
     if stored is not None and type(stored).__eq__ is object.__eq__:
         return False  # No two objects of such a custom field are equal.
     try:
         # A view may have saved a text to a field of dates. The comparison of arrays is no bool.
-        return (shown == stored) is not True and (field.to_python(shown) == stored) is not True
-    except (ValidationError, TypeError, ValueError):
+        return (shown == stored) is not True and not _is_stored_as(field, shown, stored)
+    except (ValidationError, TypeError, ValueError, ArithmeticError):
         return True
+
+
+def _is_stored_as(field: Field[Any, Any], shown: object, stored: object) -> bool:
+    value = field.to_python(shown)
+    if isinstance(field, DecimalField) and isinstance(value, Decimal) and isinstance(stored, Decimal):
+        # The databases round a half in different directions.
+        return abs(value - stored) <= Decimal("0.5").scaleb(-field.decimal_places)
+    if isinstance(field, JSONField):
+        value = json.loads(json.dumps(value, cls=field.encoder), cls=field.decoder)
+    return (value == stored) is True
 
 
 def _select_row(instance: Model, alias: str) -> QuerySet[Model]:

@@ -58,10 +58,14 @@ class WatchedRow:
         if not db.find_blocks(self._connection):
             self._noted_in = []
         if not self._is_own_statement and is_write(sql) and not _OWN_WRITE.match(str(sql)):
+            self.check_write()
             self.has_written = True
             if self.compares and context["connection"] is self._connection:
                 self._before_write(str(sql))
         return execute(sql, params, many, context)
+
+    def check_write(self) -> None:
+        """Called before each write to a table of the project. A subclass may refuse it."""
 
     def spend(self, version: int | None) -> None:
         self._spent.add(version)

@@ -57,9 +57,9 @@ def test_an_action_destroys_an_order_that_a_service_has_saved(shop):
 
 @pytest.mark.parametrize("edit", [PATCH, Action(("save", "show"))], ids=["patch", "action"])
 @pytest.mark.parametrize("mode", [None, "PHASED"])
-def test_the_tag_of_an_unfinished_payment_serves_an_edit_and_no_second_payment(shop, edit, mode):
+def test_the_tag_of_an_unfinished_payment_serves_a_patch_and_no_other_action(shop, edit, mode):
     assert send(shop, "a", Action((TIMES_OUT, "show"), "PHASED")) == 503
-    assert send(shop, "b", edit) == 200
+    assert send(shop, "b", edit) == (200 if edit is PATCH else 412)
     assert send(shop, "c", Action((PAYS, "show"), mode)) == 412
     assert list(shop.charges.values()) == ["a"]
 

@@ -139,7 +139,8 @@ def test_alone_an_action_with_the_current_tag_does_what_it_does_without(
     with_tags = play_alone(start(version_field, isolation), plan, meanwhile, finisher, with_tags=True)
     without = play_alone(start(version_field, isolation), plan, meanwhile, finisher, with_tags=False)
     first, *later = with_tags[0]
-    if has_written_unseen(plan) and (412, None) in later:
+    is_other_action = meanwhile is not None and bool(meanwhile.steps)
+    if (has_written_unseen(plan) or is_other_action) and (412, None) in later:
         assert first == without[0][0], "rule 1"
     else:
         assert with_tags == without, "rule 1"

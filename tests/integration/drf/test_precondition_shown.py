@@ -241,6 +241,33 @@ def test_the_note_by_which_0_9_0_let_another_operation_begin_is_ignored_and_rele
 
 
 @without_keys
+@pytest.mark.parametrize("wallet_action", ["pay", "other"])
+def test_an_unfinished_payment_refuses_one_from_a_balance_but_no_edit_or_retry(model, serve_model, wallet_action):
+    card, other = declare_once("card", Mock(side_effect=[TimeoutError, "paid"])), Mock()
+
+    def pay(view, order):
+        if view.request.data["way"] == "balance":
+            model.objects.update(note="debited")
+            return Response(status=201)
+        with suppress(OutcomeUnknown):
+            card(key=order.pk)
+            return Response(status=201)
+        return Response({"status": "processing"})
+
+    send = serve_model(model, **named("pay", pay), **named("other", other))
+
+    def post(action, way):
+        return send("post", f"1/{action}", {"way": way}, if_match=send("get", 1)["ETag"]).status_code
+
+    assert [post("pay", "card"), post(wallet_action, "balance")] == [200, 412]
+    assert (stored(model)[1], other.called) == ("old", False)
+    assert send("patch", 1, if_match=send("get", 1)["ETag"]).status_code == 200
+    let_time_pass("default", timedelta(hours=1))
+    assert [post("pay", "card"), post("pay", "balance")] == [201, 201]
+    assert not IdempotencyKey.objects.filter(state="in_flight").exists()
+
+
+@without_keys
 class TestActionThatHidesTheTimeoutOfItsPayment:
     @pytest.fixture
     def pay_in_both_ways(self, model, serve_model):

@@ -1,12 +1,13 @@
 """A tag goes stale with any change of its row, and with nothing else."""
 
 import pickle
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date
 from decimal import Decimal
 from uuid import uuid4
 
 import pytest
-from django.db import models, transaction
+from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Now
 from rest_framework.response import Response
@@ -21,6 +22,12 @@ def pay_by_webhook(model):
     order = model.objects.get()
     order.note = "paid"
     order.save()
+
+
+def as_another_writer(write):
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(write).result()
+        thread.submit(connections.close_all).result()
 
 
 def test_a_put_with_the_tag_from_before_a_webhook_does_not_reopen_the_order(model, serve_model):
@@ -88,10 +95,11 @@ def test_without_detection_only_the_version_is_compared_and_sent(model, serve_mo
 
 
 @pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
 @pytest.mark.parametrize("source", [("get", 1), ("post", "1/ship")], ids=["get", "action"])
 def test_a_change_between_the_body_and_its_tag_makes_the_tag_stale(model, serve_model, source):
     def get_serializer_context(view):
-        pay_by_webhook(model)
+        as_another_writer(lambda: pay_by_webhook(model))
         return {}
 
     response = serve_model(model, ship=action_that(), get_serializer_context=get_serializer_context)(*source)
@@ -129,6 +137,35 @@ def test_the_tag_of_a_get_that_changes_its_instance_serves(model, serve_model, s
 
     send = serve_model(model, retrieve=retrieve)
     assert send("patch", 1, if_match=send("get", 1)["ETag"]).status_code == 200
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+@pytest.mark.parametrize("has_rival", [False, True])
+@pytest.mark.parametrize(
+    ("way", "name", "own", "other"),
+    [
+        ("save", "total", Decimal("9.99") * Decimal("1.19"), Decimal("11.88")),
+        ("save", "total", Decimal("0.125"), Decimal("0.14")),
+        ("save", "extras", {1: (2, 3)}, {"1": [2]}),
+        ("update", "note", "N1", "paid"),
+        ("update", "total", Decimal("8.991"), Decimal(9)),
+    ],
+)
+def test_only_another_writer_makes_the_tag_of_a_post_stale(make_model, serve_model, has_rival, way, name, own, other):
+    def perform_create(view, serializer):
+        order = serializer.save(**{name: own} if way == "save" else {})
+        row = model.objects.filter(pk=order.pk)
+        if way == "update":
+            row.update(**{name: own})
+        if has_rival:
+            as_another_writer(lambda: row.update(**{name: other}))
+
+    total = models.DecimalField(max_digits=5, decimal_places=2, default=0)
+    model = make_model(total=total, extras=models.JSONField(default=dict))
+    send = serve_model(model, perform_create=perform_create)
+    tag = send("post")["ETag"]
+    assert send("patch", model.objects.get().pk, if_match=tag).status_code == (412 if has_rival else 200)
 
 
 class Parcel:
