@@ -28,7 +28,7 @@ from ..core.wording import spell_duration
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, note_start, read_eta, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
-from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER
+from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, detach_from_row
 from .reports import ANSWERED, OTHER_CALL, SENT, ignore_needless_message
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
@@ -194,6 +194,10 @@ class IdempotentTask(HookedTask):
         if isinstance(rejected := self.request.get(SENT), Reject):
             raise rejected from rejected.reason
 
+    def _pass_on(self, headers: dict[str, Any]) -> dict[str, Any]:
+        """A task may send its message again by itself and raise ``Ignore``, which deletes its row."""
+        return detach_from_row(headers)
+
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
         """Retry as Celery does, until the pauses come to ``give_up_after``.
 
@@ -227,6 +231,7 @@ class IdempotentTask(HookedTask):
             raise self.MaxRetriesExceededError(
                 f"{self.name} gave up after {spell_duration(self.give_up_after)}. The last reason was: {exc!r}"
             ) from exc
+        options.setdefault("forced_options", {})  # By this, signature_from_request() knows a retry.
         if isinstance(exc, IdempotencyError):
             options["countdown"] = retry.pause
             options["forced_options"]["countdown"] = retry.pause  # The backoff of a base class must not replace it.

@@ -15,6 +15,7 @@ from uuid import UUID
 from celery import signals, states
 from celery.exceptions import Ignore, Retry, TimeLimitExceeded
 from django.db import Error as DatabaseFailure, connections
+from django.db.models import QuerySet
 
 from ..conf import current
 from ..internals.celery import is_revoked
@@ -23,6 +24,7 @@ from ..outbox import sent_tasks
 from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, find_countdown
 from ..transactions.connecting import closed_again, drop_if_broken
 from ..transactions.errors import error_class
+from .retries import COUNTERS
 
 if TYPE_CHECKING:
     from ..outbox.sent_tasks import Tasks
@@ -47,14 +49,19 @@ def ignore_needless_message(task: Any) -> None:
     """:raises NeedlessMessage: it would begin a second series of retries, or run a task that is done."""
     request = task.request
     if expected_at := _read_header(request, COPY_HEADER):
-        _require_row(request.id, expected_at=expected_at, resend_at__isnull=False)
+        _require_row(request.id, partial(sent_tasks.take_over, expected_at=expected_at))
     elif captured_at := _find_capture_time(request):
         pause, longest_wait = task.find_resend_limits()
         # A copy may have ended the task by now. Even a replay would start a linked task again. A retry may be other
         # work without saying so, if an earlier release has sent it. So it is dropped only when a record may be gone.
         trusted_for = max(pause, longest_wait) if request.retries else pause
         if time.time() - captured_at > trusted_for:
-            _require_row(request.id)
+            _require_row(request.id, QuerySet.exists if _is_retry(request) else sent_tasks.awaits_first_message)
+
+
+def _is_retry(request: Any) -> bool:
+    # Celery does not count the retries of a task that waits for its key.
+    return bool(request.retries) or any(_read_header(request, name) for name in COUNTERS)
 
 
 def _find_capture_time(request: Any) -> float | None:
@@ -68,8 +75,9 @@ def _read_header(request: Any, name: str) -> Any:
     return request.get(name) or (request.headers or {}).get(name)
 
 
-def _require_row(staged_id: UUID, **conditions: Any) -> None:
-    if not any(sent_tasks.select(alias, staged_id).filter(**conditions).exists() for alias in current().DATABASES):
+def _require_row(staged_id: UUID, admits: Callable[[Tasks], bool]) -> None:
+    if not any(admits(sent_tasks.select(alias, staged_id)) for alias in current().DATABASES):
+        logger.info("A message of the task %s is dropped: another one has taken its place.", staged_id)
         raise NeedlessMessage
 
 
@@ -78,7 +86,7 @@ def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: 
     if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessMessage):
         return
     # Most messages were not staged, and need no query. But format 6 has sent tasks with resend_after unmarked.
-    if sender.has_default_resend_after and not _find_capture_time(sender.request):
+    if sender.has_default_resend_after and _find_capture_time(sender.request) is None:
         return
     retry = sender.request.get(SENT, retval)  # A task may send its retry, and then end in another way.
     is_refusal = isinstance(retval, Declined) and sender.request.get(ANSWERED)

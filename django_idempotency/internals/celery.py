@@ -32,7 +32,14 @@ class HookedTask(DjangoTask):  # type: ignore[misc]
 
     def signature_from_request(self, *args: Any, forced_options: dict[str, Any] | None = None, **options: Any) -> Any:
         """:param forced_options: options that count, whatever Celery or the backoff of a base class has chosen."""
-        return super().signature_from_request(*args, **options | (forced_options or {}))
+        signature = super().signature_from_request(*args, **options | (forced_options or {}))
+        if forced_options is None and (headers := signature.options.get("headers")):
+            signature.options["headers"] = self._pass_on(headers)
+        return signature
+
+    def _pass_on(self, headers: dict[str, Any]) -> dict[str, Any]:
+        """Return the headers for a signature that is made from the request, but not for a retry."""
+        return headers
 
 
 def retry_uncounted(task: HookedTask, retry: Callable[..., Any], **options: Any) -> Any:

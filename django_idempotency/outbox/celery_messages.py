@@ -21,7 +21,10 @@ COPY_HEADER = "idempotency_copy"
 """It has the ``expected_at`` of the row, by which a worker can tell that another one has reported since."""
 
 KEPT_HEADER = "idempotency_kept"
-"""It says that a row stays until the task is done, and has ``captured_at`` under the id of the task."""
+"""It says that a row stays until the task is done, and has ``captured_at`` under the id of the task.
+
+With 0 instead, the worker reports on the message, but runs it even without a row.
+"""
 
 _SHORT_QUEUE = 10
 
@@ -90,6 +93,14 @@ def mark_as_kept(publication: Publication, staged_id: str) -> Publication:
 
 def mark_as_copy(publication: Publication, mark: str) -> Publication:
     return publication | {"headers": {**publication["headers"], COPY_HEADER: mark}}
+
+
+def detach_from_row(headers: dict[str, Any]) -> dict[str, Any]:
+    """Return the headers for a message that must run even if the end of the present one deletes the row."""
+    detached = {name: value for name, value in headers.items() if name != COPY_HEADER}
+    if KEPT_HEADER in detached:
+        detached[KEPT_HEADER] = dict.fromkeys(detached[KEPT_HEADER], 0)
+    return detached
 
 
 def find_countdown(eta: datetime | str | None) -> float:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from django.db import transaction
 from django.db.models import F, QuerySet, Value
+from django.db.models.functions import Greatest
 
 from ..models import StagedTask
 from ..storage.ages import span
@@ -17,6 +19,9 @@ if TYPE_CHECKING:
     Tasks = QuerySet[StagedTask]
 
 _LEFT_TO_SWEEPER = 60.0
+
+_TAKEN_OVER = NEVER + timedelta(seconds=1)
+"""The ``due_at`` of a task for which a worker has begun a copy. Sending the task by hand resets it."""
 
 
 def select(alias: str, staged_id: UUID) -> Tasks:
@@ -32,11 +37,25 @@ def select_unreported(alias: str, row: StagedTask) -> Tasks:
 def expect(rows: Tasks, *, countdown: float, pause: float) -> int:
     """Note that a message is on its way. It counts as lost ``pause`` seconds after its countdown."""
     return rows.update(
-        due_at=as_kept(NEVER),  # Sweepers of earlier releases would send and delete it.
+        due_at=_never_due(),
         expected_at=Later(Now(), Value(countdown)),
         resend_at=Later(Now(), Value(countdown + pause)),
         last_error="",
     )
+
+
+def _never_due() -> Greatest:
+    """Keep ``_TAKEN_OVER``. Sweepers of earlier releases would send and delete a row that is due."""
+    return Greatest("due_at", Value(as_kept(NEVER)))
+
+
+def take_over(rows: Tasks, *, expected_at: str) -> bool:
+    """Let a copy replace the first message. Return ``False`` if a worker has reported since the copy was sent."""
+    return bool(rows.filter(expected_at=expected_at, resend_at__isnull=False).update(due_at=as_kept(_TAKEN_OVER)))
+
+
+def awaits_first_message(rows: Tasks) -> bool:
+    return rows.exclude(due_at=as_kept(_TAKEN_OVER)).exists()
 
 
 def wait_longer(rows: Tasks, seconds: float) -> None:
@@ -44,7 +63,7 @@ def wait_longer(rows: Tasks, seconds: float) -> None:
 
 
 def give_up(rows: Tasks, reason: str) -> int:
-    return rows.update(due_at=as_kept(NEVER), resend_at=None, failures=F("failures") + 1, last_error=reason)
+    return rows.update(due_at=_never_due(), resend_at=None, failures=F("failures") + 1, last_error=reason)
 
 
 def select_expected(alias: str, *, since: float) -> Tasks:

@@ -22,6 +22,7 @@ from django.utils import timezone
 
 from django_idempotency.celery_tasks import reports
 from django_idempotency.checks.registered import find_health_faults
+from django_idempotency.core.errors import InProgress, StoreUnavailable
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
@@ -137,8 +138,7 @@ def test_a_message_that_its_copy_has_overtaken_starts_no_linked_task_again(worke
     assert worker.fetch().headers["task"] == "follower"
     monkeypatch.setattr(reports, "time", SimpleNamespace(time=lambda: time.time() + 6 * 60))
     worker.run(delayed)
-    receipt.app.send_task("last")
-    assert worker.fetch().headers["task"] == "last"
+    assert_no_more_messages(worker)
 
 
 @pytest.mark.wide
@@ -387,6 +387,87 @@ def test_a_copy_begins_no_second_series_of_retries(worker):
     worker.run()
     worker.run()
     assert (mail.call_count, StagedTask.objects.count()) == (1, 1)
+
+
+def assert_no_more_messages(worker):
+    receipt.app.send_task("last")
+    assert worker.fetch().headers["task"] == "last"
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("is_copy", [False, True])
+@pytest.mark.parametrize("end", ["ignore", "replace", "retry"])
+def test_a_message_that_the_task_has_sent_itself_runs(worker, two_days_later, end, is_copy):
+    def requeue():
+        mail.side_effect = None
+        if end == "replace":
+            receipt.replace(receipt.s(*receipt.request.args, **receipt.request.kwargs))
+        receipt.signature_from_request().apply_async()
+        raise Ignore if end == "ignore" else Retry(when=1)
+
+    mail.side_effect = requeue
+    stage(receipt)
+    if is_copy:
+        worker.fetch()
+        assert sweep_after(6) == 1
+    worker.run()
+    worker.run()
+    assert (mail.call_count, find_fate()) == (2, "done")
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("error", [OSError(), StoreUnavailable()], ids=["counted", "uncounted"])
+def test_a_message_whose_copy_is_retrying_begins_no_second_series(worker, two_days_later, error):
+    mail.side_effect = [error, None]
+    stage(receipt.s().set(link=receipt.app.signature("follower")))
+    prefetched = worker.fetch()
+    assert sweep_after(6) == 1
+    worker.run()
+    worker.run(prefetched)
+    assert mail.call_count == 1
+    worker.run()
+    assert (mail.call_count, worker.fetch().headers["task"]) == (2, "follower")
+    assert_no_more_messages(worker)
+
+
+@pytest.mark.wide
+def test_a_task_whose_copy_has_found_the_key_in_use_gets_another_copy(worker, two_days_later):
+    mail.side_effect = [InProgress(), None]
+    stage(receipt)
+    redelivered = worker.fetch()
+    assert sweep_after(6) == 1
+    worker.run()
+    worker.run(redelivered)
+    worker.run()
+    assert sweep_after(6) == 1
+    worker.run()
+    assert (mail.call_count, find_fate()) == (2, "done")
+
+
+def test_a_message_whose_copy_has_failed_runs_only_if_it_is_sent_by_hand(worker, two_days_later, caplog):
+    caplog.set_level("INFO", "django_idempotency")
+    mail.side_effect = [LookupError, None]
+    staged_id = stage(receipt)
+    prefetched = worker.fetch()
+    assert sweep_after(6) == 1
+    worker.run()
+    worker.run(prefetched)
+    assert (mail.call_count, find_fate()) == (1, "shown")
+    assert f"{staged_id} is dropped" in caplog.text
+    StagedTask.objects.update(due_at=timezone.now())
+    sweep_after(0)
+    worker.run()
+    assert (mail.call_count, find_fate()) == (2, "done")
+
+
+@pytest.mark.wide
+def test_a_rejected_message_that_comes_back_from_the_dead_letters_runs(worker, two_days_later):
+    mail.side_effect = [Reject(requeue=False), None]
+    stage(receipt)
+    message = worker.fetch()
+    worker.run(message)
+    worker.run(message)
+    assert (mail.call_count, find_fate()) == (2, "done")
 
 
 def test_the_retry_of_a_copy_runs(worker):
