@@ -234,8 +234,7 @@ SETTINGS: dict[str, Setting] = {
         "lease",
         timedelta(seconds=30),
         "How long a claim is valid unless its worker renews it. After a worker was killed, retries wait for at most "
-        "this long. In ATOMIC mode, a lease that you set also replaces RENEWAL_CAP as the longest time without a "
-        "query.",
+        "this long.",
     ),
     "MAX_WAIT": _policy(
         "max_wait",
@@ -248,7 +247,7 @@ SETTINGS: dict[str, Setting] = {
         _positive,
         "The longest time that a protected transaction may go without a query. While no transaction is open, this is "
         "also the longest time for which a lease is renewed. Without this limit, a view that hangs would block its "
-        "retries and keep its locks for ever.",
+        "retries and keep its locks for ever. In LEASED and PHASED mode, a claim always lasts for one whole lease.",
     ),
     "STALE_AFTER": Setting(
         timedelta(seconds=20),
@@ -398,8 +397,6 @@ class Settings:
         fields = IdempotencyPolicy.__dataclass_fields__
         self._policy_defaults = {field: values[field.upper()] for field in fields if field.upper() in values}
         configured = getattr(django_settings, "IDEMPOTENCY", {})
-        if "LEASE" not in configured:
-            self._policy_defaults["silence"] = values["RENEWAL_CAP"]
         self._has_default_methods = "METHODS" not in configured
         self.has_default_retention = "RETENTION" not in configured
 

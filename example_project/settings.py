@@ -26,13 +26,11 @@ DATABASES = {"default": database}
 IDEMPOTENCY = {
     **IDEMPOTENCY,
     "REQUIRED": env.bool("IDEMPOTENCY_REQUIRED", default=True),
+    "LEASE": env("IDEMPOTENCY_LEASE", default="30s"),
     "MAX_WAIT": timedelta(seconds=env.float("IDEMPOTENCY_MAX_WAIT", default=1.5)),
     # Failpoints kill workers on purpose. Never enable them in production.
     "FAILPOINTS_ENABLED": env.bool("IDEMPOTENCY_FAILPOINTS_ENABLED", default=False),
 }
-# No default here, because an explicit lease also limits how long a view may go without a query.
-if "IDEMPOTENCY_LEASE" in env:
-    IDEMPOTENCY["LEASE"] = env("IDEMPOTENCY_LEASE")
 
 # Without a broker, a task runs in the process that sends it, and you run `manage.py idempotency sweep` yourself.
 CELERY_TASK_ALWAYS_EAGER = not CELERY_BROKER_URL

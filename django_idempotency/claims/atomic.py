@@ -6,10 +6,8 @@ from ..core.states import ClaimAnswer, Record, Verdict
 from ..internals.django.db_savepoints import NestedSavepoint, SentSavepoint
 from ..storage.round_trips import savepoint_on
 from ..transactions.errors import transient_cause
-from .claim import SilenceLimit, is_rolled_back
+from .claim import is_rolled_back
 from .transactional import TransactionalClaim
-
-_LEASE_OPTION = "its lease (lease=... or IDEMPOTENCY['LEASE'])"
 
 
 class AtomicClaim(TransactionalClaim):
@@ -17,7 +15,7 @@ class AtomicClaim(TransactionalClaim):
         """Begin the transaction of the view, and claim the key in it."""
         self.block = self.transactions.open_block(self.connection)
         if self.block.outermost:
-            self.silence_limit = self._choose_silence_limit()
+            self.silence_limit = self.row.silence
         has_unsent_savepoint = self.transactions.prepare_claim(self.block) is not None
         savepoint = savepoint_on(self.connection)  # It can undo the writes of the view, and keep the claim.
         answer = self.store.claim(
@@ -30,11 +28,6 @@ class AtomicClaim(TransactionalClaim):
             self.block.savepoint = savepoint
             self.block.move(savepoint.enter)
         return answer
-
-    def _choose_silence_limit(self) -> SilenceLimit:
-        if self.row.silence is None:
-            return SilenceLimit(self.row.lease, _LEASE_OPTION)
-        return SilenceLimit(self.row.silence)
 
     def take_over(self, record: Record) -> bool:
         """The record is a claim that was committed while the view had another mode."""

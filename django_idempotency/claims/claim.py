@@ -105,14 +105,6 @@ class Reporter:
         report(outcome, self.endpoint, record_id=self.record_id, using=self.using)
 
 
-@dataclass
-class SilenceLimit:
-    """How long a transaction may stay idle, sending no statement, and the option to name in the error message."""
-
-    seconds: float
-    option: str = "IDEMPOTENCY['RENEWAL_CAP']"
-
-
 class Claim:
     """A claim, from the attempt to own its key to the end of its transactions. Each mode has a subclass.
 
@@ -134,7 +126,7 @@ class Claim:
     _was_left_open = False
     """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
 
-    silence_limit: SilenceLimit | None = None
+    silence_limit: float | None = None
     """The idle timeout that this claim has set on its transaction, if any."""
 
     writes: Writes | None = None
@@ -235,8 +227,8 @@ class Claim:
 
     def watch_transaction(self) -> None:
         """Set an idle timeout on the open transaction, and keep renewing the lease while the transaction is open."""
-        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
-        backend_pid = self.store.watch_transaction(self.silence_limit.seconds)
+        self.silence_limit = renewal.longest_silence(self.row.lease)
+        backend_pid = self.store.watch_transaction(self.silence_limit)
         if self._renewal is not None:
             self._renewal.backend_pid = backend_pid
 
@@ -321,18 +313,18 @@ class Claim:
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict
 
-    def find_elapsed_silence_limit(self) -> SilenceLimit | None:
+    def find_elapsed_silence_limit(self) -> float | None:
         """Return the idle timeout of this claim or an outer one, if enough time has passed for it to have fired."""
         limit = self.silence_limit
-        if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit.seconds:
+        if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit:
             return limit
         return None if self.outer is None else self.outer.find_elapsed_silence_limit()
 
     def _refuse_if_idle_too_long(self, error: BaseException | None) -> None:
         """:raises SilentTooLong: the connection was probably closed by the idle timeout that we set."""
         if limit := self.find_elapsed_silence_limit():
-            reason = f"its session has ended, as it does after {spell_duration(limit.seconds)} without a statement"
-            reason = f"{reason}. To allow more, raise {limit.option}"
+            reason = f"its session has ended, as it does after {spell_duration(limit)} without a statement"
+            reason = f"{reason}. To allow more, raise IDEMPOTENCY['RENEWAL_CAP']"
             logger.error("%s was rolled back by the database: %s.", self.row.id, reason, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE
             raise SilentTooLong(reason) from error

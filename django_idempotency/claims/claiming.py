@@ -143,7 +143,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         mode=policy.mode,
         lease=policy.lease.total_seconds(),
         max_wait=policy.max_wait.total_seconds(),
-        silence=None if policy.silence is None else policy.silence.total_seconds(),
+        silence=current().RENEWAL_CAP.total_seconds(),
         retention=policy.retention.total_seconds(),
     )
 

@@ -17,7 +17,7 @@ from ..transactions.blocks import refuse_outer_block
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.state import has_lost_connection
 from . import renewal
-from .claim import Claim, SilenceLimit
+from .claim import Claim
 from .transactional import TransactionalClaim
 
 logger = logging.getLogger("django_idempotency")
@@ -43,8 +43,8 @@ class LeasedClaim(TransactionalClaim):
         """Claim, and begin the transaction of the effect. Return None if the isolation level does not allow that."""
         # Begin no other transaction yet: the claim may wait for a duplicate, and others could hold locks meanwhile.
         self.block = self.transactions.open_block(self.connection)
-        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
-        answer = self.store.claim_and_begin(self.row, silence=self.silence_limit.seconds)
+        self.silence_limit = renewal.longest_silence(self.row.lease)
+        answer = self.store.claim_and_begin(self.row, silence=self.silence_limit)
         if answer.verdict is Verdict.CLAIMED:
             self._has_begun_with_claim = True
             self._backend_pid = answer.backend_pid

@@ -78,9 +78,7 @@ class IdempotencyPolicy:
     :param scope: ``callable(request)`` that returns the owner of the key as a string. Without it, the authenticated
         user owns the key. If the callable returns None or an empty string, the request is refused.
     :param fingerprint: a :class:`FingerprintRules` that says which parts of a request must be the same in a retry.
-    :param lease: how long a claim is valid unless its worker renews it. If you set a lease, here or in the settings, it
-        has a second effect. It replaces RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a
-        query.
+    :param lease: how long a claim is valid unless its worker renews it.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
         the other modes a duplicate gets 409 at once, unless you set ``duplicates_wait``.
     :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
@@ -179,8 +177,6 @@ class IdempotencyPolicy:
                 f"({spell_duration(max_retention)}). "
                 "Raise IDEMPOTENCY['MAX_RETENTION'] or keep the record for a shorter time."
             )
-        if self.lease is not None:
-            values["silence"] = None
         values["fingerprint"] = _keep_headers(defaults["fingerprint"], values["fingerprint"])
         return ResolvedPolicy(**values)
 
@@ -249,8 +245,6 @@ class ResolvedPolicy:
     require_uuid: bool = False
     duplicates_wait: bool | None = None
     rollback_on_exception: bool = False
-    silence: timedelta | None = None
-    """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
     @property
     def longest_pause(self) -> float:

@@ -171,6 +171,6 @@ class ClaimRow:
     lease: float
     max_wait: float
     silence: float | None = None
-    """How long the transaction of an ATOMIC claim may go without a statement. None: as long as the lease."""
+    """How long the transaction of an ATOMIC claim may go without a statement. None: without a limit."""
     retention: float = 0.0
     """How far ahead a record of this key is expected to expire. A later one is found too, but more slowly."""

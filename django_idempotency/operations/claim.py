@@ -586,8 +586,8 @@ class PhasedClaim(Claim):
         if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None
         return NeedsReview(
-            f"the database keeps ending the next phase, which may go only {spell_duration(limit.seconds)} "
-            f"without a statement; raise {limit.option}"
+            f"the database keeps ending the next phase, which may go only {spell_duration(limit)} "
+            "without a statement; raise IDEMPOTENCY['RENEWAL_CAP']"
         )
 
     def _time_for_sweeper(self, record: Record) -> float:

@@ -71,8 +71,8 @@ class FlatStore(PortableStore):
         else:
             answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
         answer.primary = primaries.get(connections[self.alias])  # The claim called now(), which updates this.
-        if watch_transaction:
-            answer.backend_pid = self.watch_transaction(claim.silence or claim.lease)
+        if watch_transaction and claim.silence is not None:
+            answer.backend_pid = self.watch_transaction(claim.silence)
         if savepoint_after:
             savepoint_after.send()
         return answer

@@ -125,7 +125,7 @@ class PostgresStore:
         savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
         extras = Extras(
-            silence=(claim.silence or claim.lease) if watch_transaction else None,
+            silence=claim.silence if watch_transaction else None,
             before=savepoint_before.statement if savepoint_before else None,
             savepoint=savepoint_after.statement if savepoint_after else None,
         )

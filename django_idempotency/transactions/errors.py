@@ -114,8 +114,8 @@ _TRANSIENT = {
     sqlstates.LOCK_NOT_AVAILABLE: "it waited too long for a lock",
     sqlstates.QUERY_CANCELED: "a statement of it was cancelled, or ran into statement_timeout",
     sqlstates.TRANSACTION_TIMEOUT: "it took longer than transaction_timeout",
-    sqlstates.IDLE_TIMEOUT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set "
-    "in ATOMIC mode, or the server's idle_in_transaction_session_timeout if that is shorter",
+    sqlstates.IDLE_TIMEOUT: "it went too long without a statement; the limit is RENEWAL_CAP, or the server's "
+    "idle_in_transaction_session_timeout if that is shorter",
 }
 
 

@@ -37,7 +37,6 @@ def api(django_db_setup, stopping):
     environment = {
         "IDEMPOTENCY_FAILPOINTS": stopping.specification,
         "IDEMPOTENCY_LEASE": str(LEASE_SECONDS),
-        # A transaction of LEASED mode may be silent for as long as its lease may be renewed.
         "IDEMPOTENCY_RENEWAL_CAP": str(2 * LEASE_SECONDS),
         **ONE_REQUEST_A_PROCESS,
     }

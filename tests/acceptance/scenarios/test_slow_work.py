@@ -1,14 +1,13 @@
 """Slow work succeeds by default, its client gets the answer soon, and work that is cut off is not repeated in vain."""
 
 import time
-from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 from django.db import Error, connection
 from django.utils import timezone
 
-from django_idempotency import IdempotencyMode, conf
+from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown, SilentTooLong
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
@@ -31,17 +30,16 @@ def show(name):
 
 
 @pytest.fixture
-def short_default_lease(settings, monkeypatch):
-    monkeypatch.setitem(conf.SETTINGS, "LEASE", replace(conf.SETTINGS["LEASE"], default=SECOND))
-    settings.IDEMPOTENCY = {name: value for name, value in settings.IDEMPOTENCY.items() if name != "LEASE"}
+def short_lease(settings):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"LEASE": SECOND}
 
 
 @pytest.fixture
-def short_cap(settings, short_default_lease):
+def short_cap(settings, short_lease):
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"RENEWAL_CAP": SECOND}
 
 
-def test_a_view_may_be_silent_for_longer_than_the_default_lease(site, short_default_lease):
+def test_a_view_may_be_silent_for_longer_than_its_lease(site, short_lease):
     def handle(call):
         time.sleep(1.3)
         return Reply(201, {"row": str(effect().pk)})
@@ -55,9 +53,14 @@ def test_a_view_may_be_silent_for_longer_than_the_default_lease(site, short_defa
 @postgres_only
 @pytest.mark.parametrize(
     ("setting", "fields", "limit"),
-    [({}, {}, "15min"), ({"LEASE": 30 * SECOND}, {}, "30s"), ({}, {"lease": 7 * SECOND}, "7s")],
+    [
+        ({}, {}, "15min"),
+        ({"LEASE": 30 * SECOND}, {}, "15min"),
+        ({}, {"lease": 7 * SECOND}, "15min"),
+        ({"LEASE": 90 * SECOND, "RENEWAL_CAP": 40 * SECOND}, {}, "40s"),
+    ],
 )
-def test_only_a_lease_that_is_set_limits_the_silence_of_an_atomic_view(site, settings, setting, fields, limit):
+def test_only_the_renewal_cap_limits_the_silence_of_an_atomic_view(site, settings, setting, fields, limit):
     settings.IDEMPOTENCY = setting
     site.add(viewset(Handling(lambda call: Reply(201, {"limit": show("idle_in_transaction_session_timeout")})), fields))
     assert site.send().json() == {"limit": limit}
@@ -97,12 +100,12 @@ def test_a_view_that_our_limit_cuts_off_invites_no_retry(site, short_cap, mode, 
 
 
 @postgres_only
-def test_a_function_that_its_own_lease_cuts_off_names_the_lease():
-    @once(key="{order}", name="tests.slow.lease", mode=IdempotencyMode.ATOMIC, lease=SECOND)
+def test_a_function_that_our_limit_cuts_off_names_the_setting(short_cap):
+    @once(key="{order}", name="tests.slow.cut_off", mode=IdempotencyMode.ATOMIC)
     def bill(order):
         outlast_the_limit()
 
-    with pytest.raises(SilentTooLong, match="raise its lease"):
+    with pytest.raises(SilentTooLong, match="RENEWAL_CAP"):
         bill(7)
 
 

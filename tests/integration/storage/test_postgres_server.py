@@ -78,9 +78,9 @@ def test_waiting_taking_over_and_committed_claims_leave_the_settings_alone_too(s
 
 
 @pytest.mark.full
-def test_the_limit_of_silence_is_the_lease_and_never_raises_a_smaller_one(shared_lab, owner):
+def test_the_limit_of_silence_never_raises_a_smaller_one(shared_lab, owner):
     limit = "idle_in_transaction_session_timeout"
-    for by_session, lease, expected in (
+    for by_session, seconds, expected in (
         ("0", 30.0, "30s"),
         ("0", 1.5, "1500ms"),
         ("10s", 30.0, "10s"),
@@ -90,15 +90,15 @@ def test_the_limit_of_silence_is_the_lease_and_never_raises_a_smaller_one(shared
     ):
         shared_lab.do(f"SET {limit} = '{by_session}'", alias=owner.alias)
         for by_claim in (True, False):
-            claim = new_claim(lease=lease)
+            claim = new_claim(lease=seconds, silence=seconds)
             with owner.atomic():
                 owner.claim(claim, watch_transaction=by_claim)
                 owner.seal(claim, durable=not by_claim)
-                assert shared_lab.ask(f"SHOW {limit}", alias=owner.alias) == expected, (by_session, lease, by_claim)
+                assert shared_lab.ask(f"SHOW {limit}", alias=owner.alias) == expected, (by_session, seconds, by_claim)
 
 
 def test_an_owner_that_hangs_in_its_transaction_is_ended_and_the_key_is_free(shared_lab, owner, rival):
-    claim = new_claim(lease=0.05)
+    claim = new_claim(silence=0.05)
     connections[owner.alias].set_autocommit(False)
     owner.store.claim(claim, watch_transaction=True)
     assert rival.claim(rival_of(claim, max_wait=PATIENT)).verdict is Verdict.CLAIMED

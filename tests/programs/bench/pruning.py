@@ -201,7 +201,7 @@ def _claim_and_seal(pipe: Connection) -> None:
     while True:
         claim = states.ClaimRow(
             id=uuid4(), scope="user:5 bench.Atomic:POST", key=str(uuid4()), fingerprint=bytes(32), fingerprint_scheme=1,
-            owner_token=uuid4(), mode=states.IdempotencyMode.ATOMIC, lease=30.0, max_wait=1.5,
+            owner_token=uuid4(), mode=states.IdempotencyMode.ATOMIC, lease=30.0, max_wait=1.5, silence=900.0,
         )  # fmt: skip
         with transaction.atomic():
             begun = time.monotonic()

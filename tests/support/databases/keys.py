@@ -33,6 +33,7 @@ def new_claim(**changes: Any) -> ClaimRow:
         mode=IdempotencyMode.LEASED,
         lease=30.0,
         max_wait=0.2,
+        silence=30.0,
         retention=3600.0,
     )
     return replace(usual, **changes)
