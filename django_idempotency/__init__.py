@@ -20,8 +20,6 @@ from .core.values.registry import register_type
 
 __version__ = "0.9.0"
 
-__path__.append(f"{__path__[0]}/compat/modules")  # the import paths of format 1
-
 __all__ = [
     "BodyCodec",
     "Decision",

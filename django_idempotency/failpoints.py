@@ -11,8 +11,6 @@ import signal
 import time
 from pathlib import Path
 
-from .core.deprecation import warn
-
 __all__ = ["FailpointReached"]
 
 OF_A_REQUEST = (
@@ -68,9 +66,6 @@ def arm(specification: str) -> None:
     for entry in filter(None, specification.split(",")):
         point, _, rest = entry.strip().partition(":")
         action, _, path = rest.partition("@")
-        if point == "after_batch":
-            point = "after_chunk"
-            warn("The failpoint after_batch", point)
         if point.partition("/")[0] not in POINTS or action not in _ACTIONS:
             raise ValueError(
                 f"{VARIABLE}: {entry!r} is not point:action[@path] with a point of {', '.join(POINTS)} "

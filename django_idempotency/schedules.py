@@ -20,7 +20,7 @@ SOFT_SHARE = 0.99
 """The soft time limit of a periodic task, as a share of its hard one."""
 
 CONCURRENCY_HEADER = "idempotency_concurrency"
-"""A header and not an argument, because workers of 0.3.0 would refuse an argument that they do not know."""
+"""Stored entries of beat and queued messages have this header, so its name must stay."""
 
 
 def beat_schedule(

@@ -8,7 +8,6 @@ from uuid import UUID
 
 from django.dispatch import Signal
 
-from .core.deprecation import warn
 from .core.request_outcomes import RequestOutcome
 from .monitoring import tracing
 
@@ -19,7 +18,6 @@ counted = Signal(use_caching=True)
 
 :param outcome: a :class:`RequestOutcome`.
 :param endpoint: view, action and method, such as ``shop.views.Orders:create:POST``. For SWEEP, the alias.
-:param route: deprecated. The same as ``endpoint``.
 :param record_id: the id of the record. None if no key was looked up.
 :param using: the alias of the record's database. None if no key was looked up.
 :param age: on arrival, the seconds since the client first sent the request. None if it does not send that time.
@@ -40,20 +38,9 @@ def report(
     if tracing.API in sys.modules:
         tracing.trace_outcome(outcome, endpoint, record_id)
     try:
-        counted.send_robust(
-            outcome, outcome=outcome, endpoint=endpoint, route=endpoint, record_id=record_id, using=using, age=age
-        )
+        counted.send_robust(outcome, outcome=outcome, endpoint=endpoint, record_id=record_id, using=using, age=age)
     except AttributeError:  # Django cannot log the error of a receiver without a name, such as a partial.
         logger.exception("A receiver of the signal counted has failed, and those after it were not called.")
-
-
-def __getattr__(name: str) -> type[RequestOutcome]:
-    if name != "Counted":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    warn("Counted", "RequestOutcome (SWEPT_NEEDS_REVIEW for SWEPT_LEFT, and endpoint for route in receivers)")
-    # Not an enumeration of its own: Django compares senders by identity.
-    RequestOutcome.SWEPT_LEFT = RequestOutcome.SWEPT_NEEDS_REVIEW  # type: ignore[attr-defined]
-    return RequestOutcome
 
 
 __all__ = ["RequestOutcome", "counted"]

@@ -247,7 +247,7 @@ def no_cursor_that_needs_a_session() -> Iterator[None]:
 
     def guarded(rows, *args, **kwargs):
         caller = sys._getframe(1).f_globals.get("__name__", "")
-        if caller.startswith("django_idempotency.") and caller != "django_idempotency.compat.records.principals":
+        if caller.startswith("django_idempotency.") and caller != "django_idempotency.formats.principals":
             pytest.fail(f"{caller} opens a server-side cursor. Use read_uncached(), or read in chunks.")
         return iterator(rows, *args, **kwargs)
 

@@ -13,7 +13,6 @@ from celery.signals import worker_process_shutdown, worker_shutting_down
 from django.db import connections
 
 from ..conf import current
-from ..core.deprecation import warn
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_celery import find_time_limit, note_shutdown, sweep_in_task
@@ -67,9 +66,6 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
     :returns: how many claims and tasks had each outcome, by database.
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """
-    if isinstance(database, int):
-        warn("The limit as the first argument of sweep", "limit=...")
-        database, limit = None, database
     databases = 1 if database else len(current().DATABASES)
     seconds = sweeping.START_NO_MORE_AFTER / databases
     time_limit = find_time_limit(sweep)

@@ -7,5 +7,3 @@
 The *handler* is the protected view or function, and *project code* is any code of the Django project that uses this
 package. Nothing here depends on HTTP.
 """
-
-__path__.append(f"{__path__[0]}/../compat/modules/claims")  # Pickled errors name the modules that they were in.

@@ -59,7 +59,7 @@ def list_fingerprints(
     :raises CannotDecrypt: its secret is gone.
     """
     if scheme == SCHEME_OF_FORMAT_1:
-        from ..compat.records.fingerprints import fingerprint_of_format_1
+        from ..formats.fingerprints import fingerprint_of_format_1
 
         return (fingerprint_of_format_1(request.origin, content, rules) for content in contents)
     digests = (fingerprint(content, rules) for content in contents)

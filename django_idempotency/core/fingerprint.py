@@ -30,7 +30,7 @@ PLAIN_SCHEME, KEYED_SCHEME = 1, 101
 KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_SENDER)
 
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
-"""Migration 0002 marks with these what it has converted. ``compat/records`` has the rules of such records."""
+"""Migration 0002 marks with these what it has converted. ``formats/`` has the rules of such records."""
 
 FORM, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 """The media types of forms."""

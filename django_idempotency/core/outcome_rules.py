@@ -14,14 +14,11 @@ a stale claim has no operation (``recovery.settling``), and if a person decides 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
-from typing import Any, NamedTuple
-
-from .deprecation import warn
-from .former_fields import former_field
+from typing import NamedTuple
 
 
 class Decision(str, Enum):
@@ -43,20 +40,6 @@ _PRECONDITION_STATUSES = (412, 428)
 """Their retry differs only in ``If-Match``, which is not compared, so it would get a recorded refusal for ever."""
 
 
-def _translate_release(release: Collection[int], **others: Any) -> dict[str, Any]:
-    warn("OutcomeRules.release", "by_status")
-    # It replaced the default statuses, so those that it leaves out are recorded.
-    decisions = dict.fromkeys(RELEASED_STATUSES, Decision.SEAL) | dict.fromkeys(release, Decision.RELEASE)
-    return others | {"by_status": {**decisions, **others.get("by_status", {})}}
-
-
-def _read_release(rules: OutcomeRules) -> frozenset[int]:
-    warn("OutcomeRules.release", "by_status")
-    named = {*RELEASED_STATUSES, *rules.by_status}
-    return frozenset(status for status in named if rules.by_status.get(status) is not Decision.SEAL)
-
-
-@former_field("release", translate=_translate_release, read=_read_release)
 @dataclass(frozen=True, eq=False)  # Mappings and callables cannot be hashed.
 class OutcomeRules:
     """Decides whether a response is recorded for retries (SEAL), or lets a retry run the view again (RELEASE).

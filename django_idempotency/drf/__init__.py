@@ -7,8 +7,6 @@ from .mixin import IdempotencyMixin
 
 __all__ = ["IdempotencyMixin", "PreconditionMixin", "idempotent"]
 
-__path__.append(f"{__path__[0]}/../compat/modules/drf")  # Pickled errors name the modules that they were in.
-
 if TYPE_CHECKING:
     from ..preconditions.mixin import PreconditionMixin
 else:

@@ -12,6 +12,7 @@ from rest_framework.settings import api_settings
 from rest_framework.versioning import NamespaceVersioning, QueryParameterVersioning, URLPathVersioning
 from rest_framework.views import APIView
 
+from ..conf import current
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
@@ -50,9 +51,7 @@ class Hooks(_Base):
         :raises MalformedKey: the request has an invalid key.
         """
         if policy is None:
-            from ..compat.hooks import find_omitted_policy
-
-            policy = find_omitted_policy(self)
+            policy = current().resolve(self.idempotency_policy or IdempotencyPolicy())
         return read_key(django_request(request), policy.key, request)
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:

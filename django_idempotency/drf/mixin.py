@@ -39,9 +39,7 @@ class IdempotencyMixin(Hooks):
         _validate_marks(cls)
         hook = getattr_static(cls, "get_idempotency_key")
         if isfunction(hook) and find_misfit(hook, "self", "request", "policy"):
-            from ..compat.hooks import adapt_key_hook
-
-            adapt_key_hook(cls)
+            raise TypeError(f"{cls.__name__}.get_idempotency_key must take the arguments (self, request, policy).")
 
     @classmethod
     def as_view(cls, *args: Any, **initkwargs: Any) -> Any:

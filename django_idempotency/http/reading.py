@@ -203,7 +203,7 @@ def _find_former_principal(plan: Plan, reader: Reader, key: str, principal: str 
     if not may_name_tokens or would_authenticate(view_request, "auth"):
         return None
     if is_login_token(getattr(view_request, "auth", None)):
-        from ..compat.records.login_tokens import find_principal_of_token
+        from ..formats.login_tokens import find_principal_of_token
 
         return find_principal_of_token(plan, key, principal, read_again)
     return None

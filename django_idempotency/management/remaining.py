@@ -28,8 +28,7 @@ class Remaining:
     """The seconds until the first paused or waiting key is due."""
 
     def document(self) -> dict[str, Any]:
-        # Scripts add up the fields of 0.4.0 to learn whether anything is left.
-        return asdict(self) | {"paused": self.paused + self.waiting}
+        return asdict(self)
 
     def describe(self, *, sweeps_again: bool) -> Iterator[str]:
         """Yield a line for each kind of work that is left."""

@@ -11,7 +11,7 @@ def convert(apps: Any, schema_editor: Any) -> None:
         cursor.execute("SELECT * FROM idempotency_outcome_count LIMIT 0")
         columns = [name for name, *_ in cursor.description]
     if "route" in columns:
-        from django_idempotency.compat.records.conversion import convert_format_1
+        from django_idempotency.formats.conversion import convert_format_1
 
         convert_format_1(apps, connection)
 

@@ -53,9 +53,6 @@ AGES = Histogram(
     buckets=(1, 10, 60, 600, _HOUR, 6 * _HOUR, _DAY, 3 * _DAY, 7 * _DAY, 30 * _DAY),
 )
 
-# An alert on a gauge that is gone would be silent for ever.
-_FORMER_GAUGES = {"stuck": "stale", "left_to_a_person": "needs_review"}
-
 MOST_GROUPS = 100
 """How many groups of a database keep their operation and system. A project may have a system for each tenant."""
 
@@ -109,17 +106,13 @@ def _build_families() -> dict[str, GaugeMetricFamily]:
 
     for field in fields(Gauges):
         add(field.name, field.metadata["help"])
-    for old, new in _FORMER_GAUGES.items():
-        add(old, f"Deprecated. Use django_idempotency_{new}.")
     for name, gauge in _GROUP_GAUGES.items():
         add(name, gauge.help, "operation", "system", "cause")
     return families
 
 
 def _sample_store(alias: str) -> Iterator[_Sample]:
-    found = gauges(connections[alias])
-    values = vars(found) | {old: getattr(found, new) for old, new in _FORMER_GAUGES.items()}
-    for name, value in values.items():
+    for name, value in vars(gauges(connections[alias])).items():
         if value is not None or name == "oldest_in_flight_seconds":
             yield name, (), value or 0
 

@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING
 
-from ..core.deprecation import warn
 from ..core.lazy_modules import import_export
 
 __all__ = [
@@ -59,9 +58,6 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        if name == "Misused":
-            warn("Misused", "MisusedOperation")
-            name = "MisusedOperation"
         return import_export(__name__, name, _EXPORTS)
 
 

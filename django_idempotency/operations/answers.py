@@ -17,10 +17,7 @@ from ..core.values.codec import Encoded, as_stored, decode, encode
 from ..core.values.documents import NotStorable
 from ..core.wording import spell_duration
 from .definitions import CallOptions, Definition
-from .hold_reasons import (
-    MisusedOperation,  # noqa: F401 - pickles of 0.2.0 name it here
-    name_step,
-)
+from .hold_reasons import name_step
 from .packing import note_operation
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})

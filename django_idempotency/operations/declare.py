@@ -71,12 +71,6 @@ class Operation(Generic[Parameters]):
             claim.watch_rest_of_view()
         return answer
 
-    def run(self, *, scope: str, key: str, parameters: dict[str, Any]) -> Answer:
-        """Deprecated. Use ``@once``."""
-        from ..compat.operations import run_operation
-
-        return run_operation(self, scope, key, parameters)
-
     def _check_policy(self, ours: ResolvedPolicy, claim: PhasedClaim) -> None:
         """:raises MisusedOperation: the key was claimed in another way than the operation declares."""
         name = self.definition.name

@@ -1,7 +1,7 @@
 """Run a sweep in a Celery task, with further tasks as its helpers.
 
 The sweep holds slot 0, and each helper one of the others. No message names a claim, so any may be lost or repeated.
-All go to the task ``sweep``, with what is new in their headers: a worker of 0.3.0 takes them for ordinary sweeps.
+All go to the task ``sweep``, and their headers tell them from a scheduled sweep.
 """
 
 from __future__ import annotations
@@ -116,10 +116,8 @@ def _start_helper(task: Task, assignment: Assignment) -> bool:
         "place": assignment.place,
         "until": store_for(alias).now() + assignment.seconds,
     }
-    # Only a worker of 0.3.0 reads the limit. It knows no slots, and would not stop at a system that hangs.
-    arguments = {"database": alias, "limit": 1}
     # If this fails, the slot stays taken for its lease, so that the sweep does not wait for the broker at each claim.
-    return _send(task, arguments, {_HELPER_HEADER: json.dumps(header)})
+    return _send(task, {"database": alias}, {_HELPER_HEADER: json.dumps(header)})
 
 
 def _help(task: Task, alias: str, header: dict[str, Any], time_limit: TimeLimit) -> Counter[str]:

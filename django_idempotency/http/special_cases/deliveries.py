@@ -37,7 +37,7 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
         return keyed
     records = IdempotencyKey.objects.using(database_for(policy, shared)).filter(pk=record_id(shared, keyed.key))
     for recorded, scheme in records.exclude(expires_at__lte=Now()).values_list("fingerprint", "fingerprint_scheme"):
-        from ...compat.records.deliveries import is_same_delivery
+        from ...formats.deliveries import is_same_delivery
 
         if is_same_delivery(keyed, bytes(recorded), scheme, policy.fingerprint):
             return replace(keyed, scope=shared)
@@ -53,6 +53,6 @@ def replay_delivery(recorded: RecordedResponse, policy: ResolvedPolicy, request:
 
 
 def _list_former_contents(whole: Content) -> Iterator[Content]:
-    from ...compat.records.deliveries import contents_of_recipes
+    from ...formats.deliveries import contents_of_recipes
 
     return contents_of_recipes(whole)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..errors import BrokerUnreachable
 from . import django_tasks
 from .base import (
     CELERY_CALL,
@@ -21,11 +20,9 @@ from .base import (
     UnbuiltMessage,
 )
 
-# Pickles of earlier releases look for the error here.
 __all__ = [
     "CELERY_HELD",
     "CELERY_TAKEN",
-    "BrokerUnreachable",
     "HeldMessage",
     "Message",
     "Producers",

@@ -42,7 +42,6 @@ def test_first_a_new_one_then_replays_and_mismatches(site, heard, way):
         "record_id": record.pk,
         "using": "default",
         "age": None,
-        "route": told["endpoint"],
     }
     assert told["endpoint"].endswith(":POST")
     site.send()

@@ -42,7 +42,6 @@ def exported() -> set[str]:
     families = [
         *prometheus.OUTCOMES.describe(), *prometheus.AGES.describe(), *prometheus.GaugesOfDatabases().describe(),
     ]  # fmt: skip
-    families = [family for family in families if not family.documentation.startswith("Deprecated")]
     return {f"{family.name}{suffix}" for family in families for suffix in suffixes[family.type]}
 
 

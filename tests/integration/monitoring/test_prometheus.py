@@ -161,18 +161,6 @@ asyncio.run(scrape())
 
 
 @pytest.mark.full
-def test_the_registry_of_format_1_has_its_label_and_its_gauges(committed_on_server):
-    script = """
-from django_idempotency.prometheus import registry
-report(RequestOutcome.NEW, "pay")
-print(generate_latest(registry()).decode())
-"""
-    found = samples(python(script))
-    assert found[(*outcome("pay", "new"), ("route", "pay"))] == 1
-    assert found[gauge("stuck")] == found[gauge("left_to_a_person")] == 0
-
-
-@pytest.mark.full
 def test_sweeps_by_cron_share_one_file_unless_they_overlap(served, tmp_path):
     environment = {"PROMETHEUS_MULTIPROC_DIR": str(tmp_path)}
     manage = "from django.core.management import execute_from_command_line; execute_from_command_line()"

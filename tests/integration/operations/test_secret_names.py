@@ -166,20 +166,12 @@ def by_task(pay, settings):
         return task.apply(kwargs={"cvv": SECRET}).get()
 
 
-def by_run(pay, settings):
-    with pytest.warns(DeprecationWarning, match="@once"):
-        return pay.run(scope="ann", key="k", parameters={"cvv": SECRET})
-
-
 @pytest.mark.usefixtures("any_alias", "committed_on_server", "no_operations")
 @pytest.mark.parametrize(
     "start",
     [
         by_view,
-        *(
-            pytest.param(each, marks=pytest.mark.wide)
-            for each in (by_async_view, by_rest_framework, by_once, by_task, by_run)
-        ),
+        *(pytest.param(each, marks=pytest.mark.wide) for each in (by_async_view, by_rest_framework, by_once, by_task)),
     ],
 )
 def test_a_refused_operation_leaves_nothing_and_runs_once_it_is_encrypted(settings, caplog, start):

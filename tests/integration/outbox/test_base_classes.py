@@ -13,7 +13,8 @@ from django.db import connection, transaction
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import celery_brokers, queues, sending, stage, staged_tasks, staging
+from django_idempotency.outbox import celery_brokers, sending, stage, staged_tasks, staging
+from django_idempotency.outbox.errors import BrokerUnreachable
 from django_idempotency.outbox.queues import celery as celery_queue
 from django_idempotency.tasks import IdempotentTask
 from tests.support.payments.card_payments import let_time_pass
@@ -133,7 +134,7 @@ def test_a_base_class_may_drop_a_duplicate():
 
 @pytest.mark.parametrize(("send", "header"), [(stage, "ann"), (stage_without_hook, None)])
 def test_a_task_is_not_dropped_by_its_own_lock_after_an_outage(send, header):
-    with patch.object(celery_brokers, "publish", side_effect=queues.BrokerUnreachable):
+    with patch.object(celery_brokers, "publish", side_effect=BrokerUnreachable):
         send(locking, 1)
         assert sweep() == {"tasks_kept": 1}
     sweep()

@@ -14,9 +14,6 @@ from tests.support.repository.releases import FORMATS, LATEST_RELEASE, RELEASES,
 from . import cases
 from .workers import running, scratch_database
 
-# The commit that began a format has left records. But unless it is a release, nobody runs its workers.
-DEPLOYED_FORMATS = [number for number, commit in FORMATS.items() if commit in RELEASES.values()]
-
 
 def name_fixtures(formats):
     """Name the fixtures of these formats, and that of the latest release, whose format is not filled twice."""
@@ -115,9 +112,10 @@ def since_format_3(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=name_fixtures(DEPLOYED_FORMATS))
-def rolling(request):
-    return request.getfixturevalue(request.param)
+@pytest.fixture
+def rolling(from_latest_release):
+    """Only workers of the latest release serve beside new ones. Those of earlier formats just leave records."""
+    return from_latest_release
 
 
 def _deploy_beside(code, folder, functions, *, encrypts=True):

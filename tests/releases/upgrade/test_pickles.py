@@ -1,12 +1,10 @@
-"""An error that an earlier release has pickled, as into Celery's results, names the module that it was in."""
+"""An error that the latest release has pickled, as into Celery's results, names the module that it was in."""
 
 import pickle
 import subprocess
 import sys
 
 import pytest
-
-from tests.support.repository.releases import FORMATS
 
 pytestmark = pytest.mark.wide
 
@@ -25,8 +23,7 @@ pickle.dump({each.__name__: each for each in ours}, sys.stdout.buffer)
 """
 
 
-@pytest.mark.parametrize("number", [*list(FORMATS)[1:], "latest"])
-def test_pickle_finds_each_error_of_an_earlier_release(release, number):
-    errors = pickle.loads(subprocess.check_output([sys.executable, "-c", PICKLE_ERRORS], cwd=release(number)))
+def test_pickle_finds_each_error_of_the_latest_release(release):
+    errors = pickle.loads(subprocess.check_output([sys.executable, "-c", PICKLE_ERRORS], cwd=release("latest")))
     assert "NotStorable" in errors
     assert [each.__name__ for each in errors.values()] == list(errors)

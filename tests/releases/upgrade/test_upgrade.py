@@ -1,4 +1,4 @@
-"""Today's code on what the releases have stored, and beside their workers.
+"""Today's code on what the releases have stored, and beside the workers of the latest one.
 
 All in one file, so that the databases are filled once.
 """
@@ -25,9 +25,6 @@ UNAVAILABLE = {"refused": StoreUnavailable.slug}
 
 each_sealed = pytest.mark.parametrize("case", cases.SEALED, ids=lambda case: case["key"])
 each_function = pytest.mark.parametrize("name", cases.FUNCTIONS)
-since_format_4 = pytest.mark.parametrize(
-    "rolling", ["from_format_4", "from_format_5", "from_format_6", "from_latest_release"], indirect=True
-)
 on_postgresql = pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL")
 
 
@@ -152,8 +149,7 @@ def test_a_new_worker_replays_what_an_old_one_stores_after_the_migration(rolling
 
 
 def test_an_old_worker_leaves_the_retry_of_a_new_request_to_new_workers(rolling, subtests):
-    # Format 2 has no hooks, so it would look for the record of a subscription in another scope.
-    for case in cases.SEALED + [each for each in cases.DELIVERIES if "/webhook/" in each["path"]]:
+    for case in cases.SEALED + cases.DELIVERIES:
         with subtests.test(case["key"]):
             new_case = case | {"key": f"new-{case['key']}"}
             answer = rolling.new.ask("post", **new_case)
@@ -179,26 +175,11 @@ def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(since_for
     assert result == since_format_2.results["lookalike"]
 
 
-def test_a_new_worker_resumes_with_old_json_that_looks_like_typed_values(rolling):
-    first, second, key = rolling.old, rolling.new, "resumed"
+def test_a_new_worker_resumes_with_old_json_that_looks_like_typed_values(since_format_2):
+    first, second, key = since_format_2.old, since_format_2.new, "resumed"
     assert first.ask("call", function="fails_once", intent=key) == {"refused": "outcome-unknown"}
     parameter, result = literal_eval(literal_eval(second.ask("call", function="fails_once", intent=key)["returned"]))
     assert parameter == result == literal_eval(first.ask("call", function="lookalike", intent=key)["returned"])
-
-
-def test_format_2_refuses_a_typed_result(from_format_2):
-    assert from_format_2.new.ask("call", function="fee", intent="fee") == {"returned": "Decimal('0.30')"}
-    assert from_format_2.old.ask("call", function="fee", intent="fee") == UNAVAILABLE
-    assert runs(from_format_2.new, "fee") == 1
-
-
-@pytest.mark.parametrize("typed", ["parameter", "result"])
-def test_format_2_leaves_an_operation_with_typed_values_to_new_workers(from_format_2, typed):
-    new, call = from_format_2.new, {"function": "fails_once", "intent": f"typed-{typed}", "typed": typed}
-    assert new.ask("call", **call) == {"refused": "outcome-unknown"}
-    assert from_format_2.old.ask("call", is_old=True, **call) == {"refused": StoreUnavailable.slug}
-    assert runs(new, call["intent"]) == 1
-    assert "Decimal(" in new.ask("call", **call)["returned"]
 
 
 @on_postgresql
@@ -231,11 +212,11 @@ def test_old_and_new_workers_that_race_for_a_key_run_it_once(pair, policy):
 
 
 @on_postgresql
-def test_workers_on_both_paths_and_of_format_3_that_race_for_a_key_run_it_once(from_format_3, folder):
-    with running(ROOT, from_format_3.database, folder) as third:
+def test_workers_on_both_paths_and_an_old_one_that_race_for_a_key_run_it_once(rolling, folder):
+    with running(ROOT, rolling.database, folder) as third:
         racers = [
-            (from_format_3.old, "post", {}),
-            (from_format_3.new, "post_on", {"claim_path": "functions"}),
+            (rolling.old, "post", {}),
+            (rolling.new, "post_on", {"claim_path": "functions"}),
             (third, "post_on", {"claim_path": "plain"}),
         ]
         races = product(("default", "leased"), ("run", "", ""), permutations(racers))
@@ -305,32 +286,6 @@ def test_the_schema_of_a_later_version_gets_503_and_is_named_in_the_log(folder):
         assert re.search(r"later version .*0099_x", worker.log.read_text())
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("begun", ["encrypted", "plain"])
-def test_format_2_refuses_what_is_advanced_or_sealed_encrypted(release, folder, monkeypatch, begun):
-    case = cases.request("secret", "/drf/phased/")
-    with scratch_database(folder) as database, running(release(2), database, folder) as old:
-        monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
-        with running(ROOT, database, folder) as new:
-            new.ask("install")
-            (old if begun == "plain" else new).ask("post_and_die", step="authorise", **case)
-            new.ask("age_claims")
-            new.ask("post_and_die", step="capture", **case)
-            new.ask("age_claims")
-            effects = new.ask("effects_of", key="secret")
-            assert len(effects["capture"]) == 1
-            assert old.ask("post", **case)["status"] == 503
-            old.ask("sweep")
-            assert (old.ask("in_flight"), old.ask("effects_of", key="secret")) == (["secret"], effects)
-
-            new.ask("age_claims")
-            answer = new.ask("post", **case)
-            effects = new.ask("effects_of", key="secret")
-            assert (answer["status"], old.ask("post", **case)["status"]) == (201, 503)
-            assert new.ask("post", **case) == replay_of(answer)
-            assert new.ask("effects_of", key="secret") == effects
-
-
 def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
     assert "Decimal('0.30')" in from_format_3.results["typed"]["returned"]
     assert from_format_3.new.ask("call", function="typed", intent="typed", amount=1) == from_format_3.results["typed"]
@@ -350,7 +305,7 @@ def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, 
             new.ask("age_claims")
             answer = new.ask("post", **case)
             assert (answer["status"], len(new.ask("effects_of", key="secret")["authorise"])) == (201, 1)
-            assert old.ask("post", **case) == replay_of(answer)
+            assert new.ask("post", **case) == replay_of(answer)
 
 
 @pytest.mark.full
@@ -385,32 +340,23 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     assert "returned" in rolling.new.ask("call", **call)
 
 
-@since_format_4
-def test_a_new_worker_finishes_an_old_call_that_was_not_executed(rolling):
+@pytest.mark.parametrize("upgrade", [*(f"from_format_{n}" for n in (4, 5, 6, 7)), "from_latest_release"], indirect=True)
+def test_a_new_worker_finishes_an_old_call_that_was_not_executed(upgrade):
     call = {"function": "busy_bank", "intent": "busy-before"}
-    assert rolling.old.ask("call", **call) == {"refused": "outcome-unknown"}
-    rolling.old.ask("age_claims")
-    assert "returned" in rolling.new.ask("call", **call)
+    assert upgrade.old.ask("call", **call) == {"refused": "outcome-unknown"}
+    upgrade.old.ask("age_claims")
+    assert "returned" in upgrade.new.ask("call", **call)
 
 
-@since_format_4
+def test_an_old_staged_task_is_sent(since_format_3):
+    since_format_3.old.ask("stage_task", text="old")
+    assert since_format_3.new.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 0}
+
+
 def test_old_and_new_sweepers_send_each_others_staged_tasks(pair):
     first, second, _ = pair
     first.ask("stage_task", text="first")
     assert second.ask("send_tasks") == {"sent": ["[['first'], {'amount': Decimal('0.30')}]"], "kept": 0}
-
-
-def test_a_task_that_format_3_has_staged_is_sent(from_format_3):
-    from_format_3.old.ask("stage_task", text="old")
-    assert from_format_3.new.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 0}
-
-
-def test_a_sweeper_of_format_3_sends_its_own_tasks_and_leaves_captured_messages_to_new_ones(from_format_3):
-    old, new = from_format_3.old, from_format_3.new
-    new.ask("stage_task", text="new")
-    old.ask("stage_task", text="old")
-    assert old.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 1}
-    assert new.ask("send_tasks") == {"sent": ["[['new'], {'amount': Decimal('0.30')}]"], "kept": 0}
 
 
 def test_a_lost_task_that_format_6_has_sent_before_the_migration_is_sent_again(release, folder):
@@ -423,7 +369,6 @@ def test_a_lost_task_that_format_6_has_sent_before_the_migration_is_sent_again(r
             assert_sent_again(lost, "lost", sweeper=new, worker=new)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_6", "from_latest_release"], indirect=True)
 def test_old_and_new_workers_send_each_others_lost_tasks_again_and_run_the_copies(pair):
     first, second, key = pair
     (lost,) = first.ask("send_reminder", intent=key)
@@ -438,15 +383,6 @@ def assert_sent_again(lost, key, *, sweeper, worker):
     assert worker.ask("count_tasks") == 0
     sweeper.ask("run_reminder", message=lost)  # It was only late.
     assert worker.ask("effects_of", key=key) == {"run": ["Decimal('0.30')"]}
-
-
-def test_a_sweeper_of_format_5_keeps_a_task_that_waits_for_its_report(from_format_5):
-    old, new = from_format_5.old, from_format_5.new
-    (message,) = new.ask("send_reminder", intent="awaited")
-    old.ask("sweep")
-    assert len(new.ask("resend_reminders", minutes_later=11)) == 1
-    new.ask("run_reminder", message=message)
-    assert new.ask("count_tasks") == 0
 
 
 def leave_reserved_etag(worker):
@@ -471,23 +407,6 @@ def test_an_etag_that_format_6_has_reserved_is_refused_until_a_sweeper_raises_th
             assert new.ask("order_version") == 2
             answer = new.ask("post", **case)
             assert (answer["status"], answer["replayed"]) == (201, True)
-
-
-@pytest.mark.full
-def test_format_5_leaves_an_operation_with_a_reserved_etag_to_new_workers(release, folder, monkeypatch):
-    monkeypatch.setenv("SHOP_URLS", "shop.reserved")
-    with scratch_database(folder) as database, running(ROOT, database, folder) as new:
-        new.ask("install")
-        case = leave_reserved_etag(new)
-        with running(release(5), database, folder) as old:
-            effects = old.ask("effects_of", key="reserved")
-            old.ask("sweep")
-            assert old.ask("effects_of", key="reserved") == effects
-            old.ask("age_claims")
-            assert old.ask("post", **case)["status"] == 503
-            answer = new.ask("post", **case)
-            assert (answer["status"], answer["replayed"]) == (201, False)
-            assert new.ask("order_version") == 2
 
 
 def test_an_old_worker_leaves_an_operation_whose_call_was_given_up_to_new_ones(from_latest_release):

@@ -1,4 +1,4 @@
-"""Values between workers of earlier formats and today's, which also have more classes registered."""
+"""Values that earlier formats have stored, under today's code, which also has more classes registered."""
 
 import json
 import os
@@ -44,10 +44,3 @@ def test_the_values_keys_and_fingerprints_since_format_4_still_hold(run, number)
     assert old["results"]["keys"] == "{17: 2}"
     assert new["results"] == new["steps"] == old["results"]
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
-
-
-def test_a_worker_of_format_3_refuses_new_values_and_runs_nothing(run):
-    new, old = run("new", writer="new"), run("old", writer="new")
-    assert new["results"]["keys"] == "{17: 2}"
-    assert old["results"] == old["steps"] == dict.fromkeys(new["results"], "StoreUnavailable")
-    assert (old["runs"], old["in flight"]) == ([], len(new["results"]))

@@ -21,7 +21,7 @@ RELEASES = {
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
 # For each format of the stored data, a commit that writes it. Several releases may share a format.
-# The records of each must open. Workers run beside today's only if they are of a release, and always of the latest.
+# The records of each must open. Only workers of the latest release run beside today's.
 FORMATS = {
     1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",
     2: RELEASES["0.1.0"],

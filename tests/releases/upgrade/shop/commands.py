@@ -171,7 +171,10 @@ def call(function, **arguments):
 
 def run_operation(key, intent):
     try:
-        return pay.run(scope="nightly", key=key, parameters={"intent": intent}).data
+        if hasattr(pay, "run"):  # Format 1 has no @once.
+            return pay.run(scope="nightly", key=key, parameters={"intent": intent}).data
+        once = import_module("django_idempotency.functions").once
+        return once(key=lambda **_: key, tenant=lambda **_: "nightly")(pay)(intent=intent).data
     except django_idempotency.IdempotencyError as error:
         return error.slug
 

@@ -1,7 +1,7 @@
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 
-from django_idempotency.compat.records.principals import rename_principals
+from django_idempotency.formats.principals import rename_principals
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 

@@ -8,8 +8,8 @@ from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-from ...core.keys import record_id
-from ...scopes import find_root
+from ..core.keys import record_id
+from ..scopes import find_root
 
 
 def name_as_format_1(user: Any) -> str:

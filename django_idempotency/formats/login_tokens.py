@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...claims.claiming import has_record
-from ...core.scope import build_scope
-from ...http.plan import Plan
-from ...scopes import asks_former_name
+from ..claims.claiming import has_record
+from ..core.scope import build_scope
+from ..http.plan import Plan
+from ..scopes import asks_former_name
 
 
 def find_principal_of_token(

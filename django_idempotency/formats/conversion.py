@@ -9,12 +9,12 @@ from uuid import UUID
 from django.db.models import F, Max
 from django.utils import timezone
 
-from ...conf import current
-from ...core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES
-from ...core.keys import uuid8
-from ...migrations._initial import FUNCTIONS, read_script
-from ...retention import partitions
-from ...retention.intervals import find_missing
+from ..conf import current
+from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES
+from ..core.keys import uuid8
+from ..migrations._initial import FUNCTIONS, read_script
+from ..retention import partitions
+from ..retention.intervals import find_missing
 from .principals import rename_principals
 
 _SEALED_MARK = "django_idempotency: leaf of sealed keys"

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 
-from ...claims.comparing import list_fingerprints
-from ...claims.keyed_request import KeyedRequest
-from ...core.canonical import canonical_json, parse_exactly
-from ...core.fingerprint import Content, FingerprintRules, JsonBody
-from ...storage.encryption import MissingSecret
+from ..claims.comparing import list_fingerprints
+from ..claims.keyed_request import KeyedRequest
+from ..core.canonical import canonical_json, parse_exactly
+from ..core.fingerprint import Content, FingerprintRules, JsonBody
+from ..storage.encryption import MissingSecret
 
 
 def contents_of_recipes(content: Content) -> Iterator[Content]:

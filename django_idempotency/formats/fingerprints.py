@@ -12,7 +12,7 @@ from django.core.exceptions import SuspiciousOperation
 from django.http.multipartparser import MultiPartParserError
 from django.utils.datastructures import MultiValueDict
 
-from ...core.fingerprint import (
+from ..core.fingerprint import (
     FORM,
     MULTIPART,
     Body,
@@ -23,8 +23,8 @@ from ...core.fingerprint import (
     digest_stream,
     is_part_of_address,
 )
-from ...http.arguments import as_text
-from ...scopes import by_user
+from ..http.arguments import as_text
+from ..scopes import by_user
 from . import canonical
 from .principals import name_as_format_1
 

@@ -1,1 +1,0 @@
-"""Modules that have left ``claims``, whose ``__path__`` has this folder."""

@@ -1,1 +1,0 @@
-"""Modules that have left ``drf``, whose ``__path__`` has this folder."""

@@ -1,5 +1,0 @@
-"""The place of these in 0.6.0. Pickled errors name it."""
-
-from django_idempotency.preconditions.etags import PreconditionFailed
-
-__all__ = ["PreconditionFailed"]

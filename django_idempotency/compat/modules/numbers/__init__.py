@@ -1,1 +1,0 @@
-"""Now a part of ``monitoring``."""

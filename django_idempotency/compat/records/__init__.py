@@ -1,1 +1,0 @@
-"""Stored data of format 1: its conversion, and the rules that its records were made with."""

@@ -1,0 +1,1 @@
+"""Read what earlier formats have stored. Each module is imported only when such a record may be met."""
