@@ -10,10 +10,8 @@ from difflib import get_close_matches
 from functools import cached_property
 from typing import Any
 
-from .deprecation import warn
 from .errors import without_arguments
 from .fingerprint import EventRules, FingerprintRules
-from .former_fields import former_field
 from .headers import PACKED, SENDFILE
 from .outcome_rules import OutcomeRules
 from .states import IdempotencyMode, RecordedResponse
@@ -51,17 +49,6 @@ class BodyCodec:
             raise PolicyError("BodyCodec: pack and unpack must be callables from bytes to bytes.")
 
 
-def _translate_operation(operation: str | None, **others: Any) -> dict[str, Any]:
-    warn("The field operation of a policy", "endpoint")
-    return others | {"endpoint": operation}
-
-
-def _read_operation(policy: IdempotencyPolicy | ResolvedPolicy) -> str | None:
-    warn("The field operation of a policy", "endpoint")
-    return policy.endpoint
-
-
-@former_field("operation", translate=_translate_operation, read=_read_operation)
 @dataclass(frozen=True, kw_only=True)
 class IdempotencyPolicy:
     """How an endpoint handles idempotency keys. A field that is None takes the value of the setting of its name.
@@ -217,7 +204,6 @@ def apply_decorator(target: Any, fields: dict[str, Any], protect: Callable[[Any,
     return lambda decorated: protect(decorated, policy)
 
 
-@former_field("operation", translate=_translate_operation, read=_read_operation)
 @dataclass(frozen=True, kw_only=True)
 class ResolvedPolicy:
     """A policy whose fields are all filled in."""

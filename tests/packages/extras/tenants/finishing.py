@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from dataclasses import dataclass
 from datetime import timedelta
 from queue import Empty
@@ -27,7 +25,6 @@ from django_idempotency.recovery import answer_call
 from django_idempotency.recovery.decisions import sweep_by_person
 from django_idempotency.storage import store_for
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.repository.releases import FORMATS, ROOT, export
 
 from .models import Domain, Tenant
 from .shop import app
@@ -205,18 +202,3 @@ def test_a_payment_of_a_tenant_that_is_gone_needs_review_and_books_nothing():
     assert (record.needs_review, "'west'" in record.held_reason, Group.objects.count()) == (True, True, 0)
     IdempotencyKey.objects.all().delete()
     take_outcome()
-
-
-def test_a_sweeper_of_format_6_leaves_the_payment_of_a_tenant_to_a_new_one(tmp_path):
-    old = export(FORMATS[6], tmp_path / "release")
-    (tmp_path / "django_idempotency").symlink_to(old / "django_idempotency")
-    (tmp_path / "tests").symlink_to(ROOT / "tests")
-    kill_at("before_call", Customer().pay)
-    script = "import django; django.setup(); import tests.packages.extras.tenants.shop; "
-    script += "import django_idempotency.tasks as t; t.sweep()"
-    subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=True)
-    assert IdempotencyKey.objects.get(key="k").sweeps == 1
-    assert not Group.objects.exists()
-    wait()
-    rows, _ = take_outcome()
-    assert "charged for north" in rows["north"]

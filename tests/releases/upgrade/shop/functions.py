@@ -32,25 +32,17 @@ def typed(intent, amount):
 
 
 @once(key="{intent}")
-def fee(intent):
-    note(intent, "run")
-    return Decimal("0.30")
-
-
-@once(key="{intent}")
 @operation("shop.fails_once")
-def _fails_once(op, *, intent, typed, parameter):
+def _fails_once(op, *, intent, parameter):
     note(intent, "run")
-    result = op.phase("reserve", lambda: Decimal("0.30") if typed == "result" else LOOKALIKE)
+    result = op.phase("reserve", lambda: LOOKALIKE)
     if len(of(intent)["run"]) == 1:
         raise OSError
     return op.finish(lambda: repr([parameter, result]))
 
 
-def fails_once(intent, typed=None, is_old=False):
-    # As text, the amount has the same fingerprint, and format 2 gets as far as the record.
-    amount = "0.3" if is_old else Decimal("0.3")
-    return _fails_once(intent=intent, typed=typed, parameter=amount if typed == "parameter" else LOOKALIKE).data
+def fails_once(intent):
+    return _fails_once(intent=intent, parameter=LOOKALIKE).data
 
 
 @once(key="{intent}")
