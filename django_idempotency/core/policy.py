@@ -175,7 +175,7 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
     """
     known = IdempotencyPolicy.__dataclass_fields__
     for name in fields:
-        if name not in known and name != "operation":  # a former field
+        if name not in known:
             nearest = get_close_matches(name, known, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(known)}."
             raise PolicyError(f"IdempotencyPolicy has no field {name!r}. {hint}")

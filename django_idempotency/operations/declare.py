@@ -165,7 +165,7 @@ def operation(
 
 _LONGEST_NAME = 255  # the length of the column
 _FIELDS = {"lease", "max_wait", "retention", "max_response_bytes", "body_codec", "using", "fingerprint"}
-FIELDS_OF_A_VIEW = {*IdempotencyPolicy.__dataclass_fields__, "operation"} - _FIELDS
+FIELDS_OF_A_VIEW = set(IdempotencyPolicy.__dataclass_fields__) - _FIELDS
 
 
 def _check(name: str, fields: dict[str, Any]) -> None:
