@@ -15,7 +15,6 @@ django.setup()
 
 from django_idempotency import register_type  # noqa: E402 - some of these import models
 from django_idempotency.functions import once  # noqa: E402
-from django_idempotency.models import IdempotencyKey  # noqa: E402
 from django_idempotency.operations import operation  # noqa: E402
 
 from .commands import age_claims  # noqa: E402
@@ -88,13 +87,11 @@ if version == "new" or old_knows_all_values:
         register_type(cls, f"shop.{cls.__name__}")
 call_command("migrate", verbosity=0)
 age_claims()
-names = VALUES if writer == "new" or old_knows_all_values else SHARED | CHANGED
-if version == "new" or writer == "old":  # An old worker cannot compare a new fingerprint.
-    take(writer, SHARED | CHANGED)
+names = VALUES if old_knows_all_values else SHARED | CHANGED
+take(writer, SHARED | CHANGED)
 report = {
     "results": {name: attempt(give, name) for name in names},
     "steps": {name: attempt(resume, name) for name in names},
     "runs": runs,
-    "in flight": IdempotencyKey.objects.filter(sealed_at=None).count(),
 }
 print(json.dumps(report))
