@@ -66,10 +66,8 @@ class IdempotencyConfig(AppConfig):
 def _register_checks() -> None:
     register(_lazy("checks.registered.check_settings"), _TAG)
     register(_lazy("checks.registered.check_views"), _TAG)
-    register(_lazy("checks.registered.check_values"), _TAG)
     register(_lazy("checks.registered.check_deployment"), _TAG, deploy=True)
     register(_lazy("checks.registered.check_databases"), Tags.database, _TAG)
-    register(_lazy("checks.registered.check_names"), Tags.database, _TAG, deploy=True)
     register(_lazy("operations.checks.check_operations"), _TAG)
 
 

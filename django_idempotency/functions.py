@@ -259,21 +259,10 @@ class _Origin(NamedTuple):
     """The function; or the code of one that another function makes anew with each call."""
     module: ModuleSpec | None
     """A new object each time that the module is imported or reloaded."""
-    function: Callable[..., Any]
 
 
 _functions: dict[str, _Origin] = {}
 """The function that has each name."""
-
-
-def registered_names() -> dict[str, str]:
-    """Return the dotted path of each function by its name in records."""
-    return {name: origin.path for name, origin in _functions.items()}
-
-
-def registered_functions() -> dict[str, Callable[..., Any]]:
-    """Return each function that is no operation, by its name in records."""
-    return {name: origin.function for name, origin in _functions.items() if type(origin.function) is not Operation}
 
 
 def _register(name: str, function: Any) -> None:
@@ -289,7 +278,7 @@ def _register(name: str, function: Any) -> None:
     code = getattr(unwrap(function), "__code__", None)
     # In a shell, each input has a file of its own.
     file = None if function.__module__ == "__main__" else getattr(code, "co_filename", None)
-    origin = _Origin(path, file, code if "<" in path else function, module, function)
+    origin = _Origin(path, file, code if "<" in path else function, module)
     known = _functions.get(name, origin)
     # Functions of one module can have the same path, such as handlers that are all called "_".
     imported_again = module is None or known.module is not module

@@ -182,14 +182,6 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
     yield from check_isolation("E034", alias, server.isolation, policies)
     lock_waits = [policy.max_wait for policy in _select_policies(alias, policies) if not polls_on_double_click(policy)]
     longest = max(lock_waits, default=timedelta(0))
-    if longest >= 2 * server.deadlock_timeout:
-        yield build_message(
-            "W038",
-            f"On {alias!r} a duplicate may wait {spell_duration(longest)} (max_wait), and deadlock_timeout is "
-            f"{spell_duration(server.deadlock_timeout)}. If the duplicate holds a row that the first request "
-            "needs, PostgreSQL may cancel the first request.",
-            "Keep max_wait below twice the deadlock_timeout of the server.",
-        )
     if timedelta(0) < server.statement_timeout <= longest:
         yield build_message(
             "W039",

@@ -28,7 +28,6 @@ from ..storage import inspection, store_for
 from ..storage.ages import needs_review, span, stale_for, unfinished_keys
 from ..storage.dialects import Now
 from .encryption import check_encryption_keys
-from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
 from .ids import build_message, short_id
 from .occasions import Occasion, find_occasion
 
@@ -50,7 +49,6 @@ HEALTH = {
     "W074": "Keep encryption keys",
     "W073": "Look up the error of what keeps failing",
     "W070": "Look up the error of what keeps failing",
-    "W071": "Look up the error of what keeps failing",
 }
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
@@ -62,6 +60,9 @@ _SLOW_SWEEPER = (
     "A sweeper runs, but does not keep up. Its log says why. Raise sweep --concurrency, or sweep_concurrency "
     "of beat_schedule(). If other Celery tasks hold it up, give it workers of its own with queue=."
 )
+
+# One failure is what retries are for, and a deployment can cause a second one.
+_REPEATEDLY = 3
 
 # One daily run of ``prune`` may fail.
 _NO_PRUNING = timedelta(days=2)
@@ -86,9 +87,7 @@ def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> I
         is_deployment = find_occasion() is Occasion.DEPLOYMENT
         yield from check_encryption_keys(connection.alias, is_thorough=is_deployment)
     if troubled.failing:
-        yield from report_failing_keys(connection.alias, troubled.failing)
-    if connection.alias == current().DATABASES[0]:  # It has the counts of all.
-        yield from check_failing_endpoints()
+        yield from _report_failing_keys(connection.alias, troubled.failing)
     yield from _check_pruning(connection.alias)
     if store_for(connection.alias).partitioned:
         yield from _check_vacuum(connection)
@@ -160,7 +159,7 @@ def count_troubled(alias: str, *, unswept_after: timedelta = _NO_SWEEP) -> Troub
         unswept=Count("pk", filter=Q(GreaterThan(stale_for(), unswept_after))),
         longest_stale=Max(stale_for()),
         needs_review=Count("pk", filter=needs_review()),
-        failing=Count("pk", filter=has_failed_repeatedly()),
+        failing=Count("pk", filter=_has_failed_repeatedly()),
     )
     totals["longest_stale"] = totals["longest_stale"] or timedelta(0)
     return TroubledKeys(**totals)
@@ -176,6 +175,24 @@ def _report_reviews(alias: str, number: int) -> Iterator[CheckMessage]:
             f"flight for {in_words(oldest.age)}: {oldest.pk}.",
             f"No sweeper takes it up again. manage.py idempotency show {oldest.pk} says why, and how to ask the other "
             "system. Then decide in the admin. If you have fixed the cause, run manage.py idempotency resume.",
+        )
+
+
+def _has_failed_repeatedly() -> Q:
+    # A request has failed before the first sweep.
+    repeated = Q(attempts__gte=_REPEATEDLY) | Q(sweeps__gte=_REPEATEDLY - 1)
+    return repeated & ~needs_review()
+
+
+def _report_failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
+    claims = unfinished_keys(alias).filter(_has_failed_repeatedly())
+    oldest = claims.order_by("claimed_at").values_list("pk", flat=True).first()
+    if oldest:
+        yield build_message(
+            "W070",
+            f"{number_of(number, 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
+            f"manage.py idempotency show {oldest} says why, and what is done already, such as a charge. Fix the "
+            "cause, and a retry or a sweeper finishes the rest.",
         )
 
 

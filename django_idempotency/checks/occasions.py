@@ -8,7 +8,6 @@ from ..internals.django.commands import find_running_commands
 
 
 class Occasion(Enum):
-    CHECK = auto()
     DEPLOYMENT = auto()
     MIGRATION = auto()
     TESTS = auto()
@@ -17,7 +16,6 @@ class Occasion(Enum):
 
 def find_occasion() -> Occasion:
     """Return the same for a command on the command line and under ``call_command()``."""
-    occasion = Occasion.OTHER
     for command in find_running_commands():
         if command.name == "check" and command.options.get("deploy"):
             return Occasion.DEPLOYMENT
@@ -25,9 +23,7 @@ def find_occasion() -> Occasion:
             return Occasion.MIGRATION
         if command.name == "test":
             return Occasion.TESTS
-        if command.name == "check":
-            occasion = Occasion.CHECK  # Look further, because the command test calls it too.
-    return occasion
+    return Occasion.OTHER
 
 
 def is_migrating() -> bool:

@@ -18,9 +18,7 @@ from .endpoints import check_endpoints
 from .grouping import MessageGroup, group_by_cause
 from .health import HEALTH, adjust_level
 from .ids import build_message, short_id
-from .names import check_vanished_names
 from .policies import resolve_policies
-from .values import check_annotations
 
 _HIDE_OTHERS = ("E030", "W031", "E032", "E033", "E035")
 """After these faults, no others can be found. If they could be silenced, a neglected store would look healthy."""
@@ -74,12 +72,6 @@ def find_view_faults() -> list[MessageGroup]:
     return group_by_cause(faults)
 
 
-def check_values(**_: Any) -> list[CheckMessage]:
-    if problems():
-        return []
-    return list(check_annotations())
-
-
 def check_deployment(**_: Any) -> list[CheckMessage]:
     if problems() or django_settings.DEBUG or not current().FAILPOINTS_ENABLED:
         return []
@@ -99,13 +91,6 @@ def check_databases(
     for alias in aliases:
         faults += check_database(alias, policies, with_encryption=with_encryption)
     return [adjust_level(fault) for fault in faults]
-
-
-def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
-    faults: list[CheckMessage] = []
-    for alias in _select_aliases(databases):
-        faults += check_vanished_names(alias)
-    return faults
 
 
 def _select_aliases(databases: Sequence[str] | None) -> list[str]:

@@ -15,7 +15,7 @@ from django.utils.module_loading import import_string
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..discovery.plain import has_unreached_protection
+from ..discovery.plain import has_misplaced_dispatch
 from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
@@ -29,16 +29,14 @@ _WITHOUT_TENANT = (*GENERIC, by_user_or_session)
 
 
 def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+    for view in filter(has_misplaced_dispatch, views):
+        yield build_message(
+            "W019",
+            "Its protected dispatch() comes after that of View, which never calls it. Each retry runs again.",
+            "Put the protected class before View among the base classes.",
+            view.name,
+        )
     drf = drf_inspection()
-    for view in views:
-        if has_unreached_protection(view) or (drf and drf.has_unreached_mixin(view)):
-            yield build_message(
-                "W019",
-                "Its protected dispatch() seems never to be called. Each retry runs again then.",
-                "Put the protected class before View among the base classes, and call super() in each dispatch(). If "
-                "requests reach the protection in another way, silence this check.",
-                view.name,
-            )
     if drf is not None:
         faults = set()
         for view in views:
@@ -139,15 +137,6 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     if policy.scope in GENERIC and not protection.own_scope:
         if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
             yield from _check_anonymous(protection)
-    elif protection.skips_decorator and policy.verify is None:
-        yield build_message(
-            "W045",
-            "It lets everybody in, and a replay skips the decorators of its handler, also those above @idempotent. If "
-            "one of them checks access, such as a signature, a stranger who knows a key gets its response.",
-            "Check access in permission_classes, in the auth of Django Ninja, or by verify in the policy. If none of "
-            "these decorators checks access, silence this check.",
-            protection.view,
-        )
     # as_view() refuses these decorators, but a package may add its own later.
     if protection.skipped_guard:
         yield build_message(

@@ -64,11 +64,6 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     return []
 
 
-def has_unreached_mixin(view: ViewInUse) -> bool:
-    """Return whether a ``dispatch`` in front of the mixin seems to skip it."""
-    return _has_mixin(view) and IdempotencyMixin not in reached_classes(view.cls) and bool(_find_declared(view))
-
-
 def _find_declared(view: ViewInUse) -> list[Protection]:
     base = _find_base_policy(view)
     # override() may return a new policy each time, so the handlers are grouped by what declares their policy.

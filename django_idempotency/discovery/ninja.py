@@ -7,8 +7,7 @@ from ninja.operation import Operation
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http.layers import dotted_path, layers_of, own_attribute
-from ..internals.ninja import authenticates, operations_in
-from .decorators import has_unknown_decorator
+from ..internals.ninja import operations_in
 from .views import Protection, ViewInUse, find_transactions
 
 
@@ -31,7 +30,6 @@ def _build_protection(operation: Operation, policy: IdempotencyPolicy) -> Protec
         policy=policy,
         endpoints=frozenset((endpoint, method) for method in methods),
         identity=id(policy),
-        skips_decorator=not authenticates(operation) and has_unknown_decorator(operation.view_func),
         meant_for=UNSAFE_METHODS.intersection(operation.methods),
     )
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
+from django.views import View
+
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http.layers import dotted_path, own_attribute
+from ..http.layers import dotted_path, is_protected, own_attribute
 from .views import Protection, ViewInUse, find_handlers, find_named_models, find_unsafe_methods, original_of
 
 
@@ -26,9 +28,13 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     return protections
 
 
-def has_unreached_protection(view: ViewInUse) -> bool:
-    """Return whether its only protection is in a ``dispatch`` that seems to be skipped."""
-    return view.has_protected_dispatch and not find_protections(view)
+def has_misplaced_dispatch(view: ViewInUse) -> bool:
+    """Return whether its only protection is the ``dispatch`` of a class that comes after ``View``."""
+    if not view.has_protected_dispatch or not issubclass(view.cls, View) or find_protections(view):
+        return False
+    classes = view.cls.__mro__
+    after_view = classes[classes.index(View) + 1 :]
+    return any(is_protected(vars(base)["dispatch"]) for base in after_view if "dispatch" in vars(base))
 
 
 def _build_protection(

@@ -65,8 +65,3 @@ def operations_in(layers: Iterable[Any]) -> Iterator[Operation]:
         for value in closure_of(layer).values():
             if issubclass(type(value), PathView):
                 yield from value.operations
-
-
-def authenticates(operation: Operation) -> bool:
-    """Only this list also has the ``auth`` that an operation inherits from its router or API."""
-    return bool(operation.auth_callbacks)

@@ -1,9 +1,9 @@
 """Show what unfinished records wait for, how far ahead partitions exist, and signs of broken clients.
 
-It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
-needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right
-or an encryption key is missing, or the database is read-only. Each fault comes with what to do about it. Signs of
-broken clients do not change the status. manage.py check --database finds the same faults, and all others.
+It ends with status 3 if somebody has to act: keys keep failing, partitions run out, no sweeper runs, a key needs
+review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right or an
+encryption key is missing, or the database is read-only. Each fault comes with what to do about it. Signs of broken
+clients do not change the status. manage.py check --database finds the same faults, and all others.
 """
 
 from __future__ import annotations
@@ -139,8 +139,6 @@ def _describe_health(report: StatusReport) -> Iterator[str]:
         yield "  nothing has to be done yet: retries and sweepers take up the keys that wait"
     else:
         yield "  nothing has to be done"
-    if not current().COUNTS:
-        yield "  COUNTS is off, so endpoints that keep failing are not noticed"
 
 
 def _describe_unfinished(report: StatusReport) -> Iterator[str]:

@@ -18,7 +18,6 @@ class Server:
     read_only: bool
     isolation: str
     """The isolation level of a transaction, by Django's options or the defaults of server, database and role."""
-    deadlock_timeout: timedelta
     statement_timeout: timedelta
     """How long a statement of this role may take; zero for no limit."""
     denied_for_standby: str | None
@@ -38,7 +37,6 @@ _SERVER = f"""
 SELECT
     pg_is_in_recovery() OR current_setting('transaction_read_only')::boolean,
     current_setting('transaction_isolation'),
-    current_setting('deadlock_timeout')::interval,
     current_setting('statement_timeout')::interval,
     (
         -- Not by its signature, which has a fourth argument from PostgreSQL 17 on.

@@ -7,6 +7,7 @@ from functools import cached_property
 import pytest
 from django.contrib.auth.decorators import login_required
 from django.db import transaction
+from django.urls import path
 from django.utils import translation
 from django.utils.decorators import method_decorator
 from django.views.decorators.csrf import csrf_exempt
@@ -28,6 +29,7 @@ from django_idempotency.checks.registered import check_views
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import GENERIC
+from django_idempotency.urls import protect
 
 from .helpers import (
     Holder,
@@ -228,18 +230,19 @@ def __getattr__(name):
     raise AttributeError(name)
 
 
-def test_a_decorator_that_may_be_all_the_access_control_of_a_view(of_views):
-    def webhook(decorator, permission):
-        class Webhook(IdempotencyMixin, APIView):
+def test_protect_leaves_out_an_open_view_whose_decorator_may_be_all_its_access_control(settings):
+    def check_protected(decorator, permission):
+        class Webhook(APIView):
             permission_classes = (permission,)
-            idempotency_policy = IdempotencyPolicy(scope=by_header)
             post = decorator(lambda view, request: Response())
 
-        return Webhook.as_view()
+        patterns = protect([path("", Webhook.as_view())], scope=by_header, strict=False)
+        settings.ROOT_URLCONF = Site(patterns)
+        return check_views()
 
     for unknown in (bare, Holder, method_decorator(polite)):
-        assert ids(of_views(webhook(unknown, AllowAny))) == {"W045"}
-    assert not of_views(webhook(polite, IsAuthenticated))
-    for harmless in (idempotent, transaction.atomic, method_decorator([csrf_exempt, transaction.atomic])):
-        assert not of_views(webhook(harmless, AllowAny))
-    assert not of_views(webhook(translation.override("en"), AllowAny))
+        assert ids(check_protected(unknown, AllowAny)) == {"W083"}
+    assert not check_protected(polite, IsAuthenticated)
+    for harmless in (transaction.atomic, method_decorator([csrf_exempt, transaction.atomic])):
+        assert not check_protected(harmless, AllowAny)
+    assert not check_protected(translation.override("en"), AllowAny)

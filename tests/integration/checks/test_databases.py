@@ -252,14 +252,6 @@ class TestDatabases:
         assert ids(messages) == {"W037"}
         assert "records are kept for 7 days" in text(messages)
 
-    def test_a_wait_in_which_the_owner_can_become_the_victim_of_a_deadlock(self, cursor, of_views, settings):
-        cursor.execute("SET LOCAL deadlock_timeout = '400ms'")
-        assert ids(of_database()) == {"W038"}
-        settings.IDEMPOTENCY = {"MAX_WAIT": timedelta(seconds=0.7)}
-        assert of_database() == []
-        of_views(idempotent_view(scope=by_header, max_wait=timedelta(seconds=0.9))(plain_view))
-        assert ids(of_database()) == {"W038"}
-
     def test_a_form_that_polls_may_wait_for_longer_than_a_lock(self, cursor, of_views):
         cursor.execute("SET LOCAL statement_timeout = '5s'")
         of_views(

@@ -112,37 +112,6 @@ def test_a_key_whose_third_attempt_fails_is_reported_until_it_is_finished(transa
     assert faults() == {}
 
 
-@pytest.mark.parametrize(
-    ("counts", "is_reported"),
-    [
-        ({"unavailable": 3}, True),
-        ({"new": 24, "fenced": 24}, True),
-        ({"new": 100, "held": 10}, False),
-        ({"new": 5, "released": 5}, True),
-        ({"unavailable": 2}, False),
-        ({"new": 100, "unavailable": 9}, False),
-        ({"new": 100, "released": 60}, False),
-    ],
-)
-def test_an_endpoint_with_a_high_share_of_failures_is_reported(swept, counts, is_reported):
-    for outcome, n in counts.items():
-        count(RequestOutcome(outcome), n, ago=timedelta(minutes=30))
-    assert (ROUTE in faults().get("W071", "")) is is_reported
-
-
-@pytest.mark.parametrize(("runs", "is_reported"), [(5, True), (30, False)])
-def test_an_outage_is_over_after_five_minutes_with_many_runs_and_no_failure(swept, runs, is_reported):
-    count(RequestOutcome.UNAVAILABLE, 500, ago=timedelta(minutes=30))
-    count(RequestOutcome.NEW, runs)
-    assert ("W071" in faults()) is is_reported
-
-
-def test_a_good_hour_does_not_hide_an_outage_that_has_just_begun(swept):
-    count(RequestOutcome.NEW, 10_000, ago=timedelta(minutes=30))
-    count(RequestOutcome.UNAVAILABLE, 50)
-    assert "In the last five minutes, 50 attempts" in faults()["W071"]
-
-
 def test_each_fault_is_a_point_of_the_list_for_production():
     page = (REPOSITORY / "docs/how-to/production.md").read_text(encoding="utf-8")
     assert {point for point in HEALTH.values() if f"\n- **{point}" not in page} == set()

@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from django.core.checks import run_checks
 
 import django_idempotency
 from django_idempotency.checks.registered import check_settings, check_views
@@ -36,6 +37,12 @@ def test_every_id_is_tested():
     ]
     mine = "\n".join(file.read_text() for file in files)
     assert {each for each in IDS if f'"{each}"' not in mine} == set()
+
+
+def test_a_project_may_silence_an_id_that_no_check_has(settings):
+    deleted = ("W038", "W045", "W062", "W071", "W072")
+    settings.SILENCED_SYSTEM_CHECKS = [f"django_idempotency.{each}" for each in deleted]
+    assert run_checks(tags=["idempotency"], databases=[]) == []
 
 
 def test_the_example_project_is_sound():

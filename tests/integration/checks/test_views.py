@@ -311,7 +311,9 @@ def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
     assert of_views(type("Early", (Once, View), {}).as_view()) == []
 
 
-def test_a_dispatch_that_never_calls_the_protected_one(of_views):
+def test_a_view_whose_dispatch_skips_the_protected_one_counts_as_unprotected(of_views, settings):
+    settings.IDEMPOTENCY = {"UNPROTECTED": []}
+
     def with_dispatch(dispatch, *bases):
         return type("Own", bases, {"dispatch": dispatch}).as_view()
 
@@ -321,13 +323,15 @@ def test_a_dispatch_that_never_calls_the_protected_one(of_views):
     def skips_mixin(view, request):
         return GenericAPIView.dispatch(view, request)
 
-    plain = idempotent_view(scope=by_header, endpoint="plain")(type("Plain", (View,), {}))
+    plain = idempotent_view(scope=by_header, endpoint="plain")(type("Plain", (View,), {"post": plain_view}))
     for bases in ((plain,), (ProtectedView,)):
-        assert ids(of_views(with_dispatch(calls_handler, *bases))) == {"W019"}
-    assert ids(of_views(with_dispatch(skips_mixin, ProtectedView, GenericAPIView))) == {"W019"}
+        assert ids(of_views(with_dispatch(calls_handler, *bases))) == {"W028"}
+    assert ids(of_views(with_dispatch(skips_mixin, ProtectedView, GenericAPIView))) == {"W028"}
 
 
-def test_a_dispatch_may_call_the_protected_one_in_other_ways(of_views):
+def test_a_dispatch_may_call_the_protected_one_in_other_ways(of_views, settings):
+    settings.IDEMPOTENCY = {"UNPROTECTED": []}
+
     class ByName(ProtectedView):
         def dispatch(self, request):
             return ProtectedView.dispatch(self, request)

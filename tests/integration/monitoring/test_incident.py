@@ -1,16 +1,12 @@
 """What ``status``, the dashboard and Prometheus say while keys wait, and afterwards."""
 
 import json
-import time
-from collections import Counter
 from datetime import timedelta
 
 import pytest
 from django.core.management import call_command
-from django.db import connection
 from django.utils import timezone
 
-from django_idempotency.checks.names import check_vanished_names
 from django_idempotency.claims.slots import take_slot
 from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.models import IdempotencyKey, OldestInFlight
@@ -20,7 +16,7 @@ from django_idempotency.monitoring.trend import Trend, find_trend
 from django_idempotency.operations import NotExecuted
 from django_idempotency.operations.derivation import derive_key
 from django_idempotency.recovery.sweeping import sweep
-from django_idempotency.signals import RequestOutcome, counted
+from django_idempotency.signals import RequestOutcome
 from django_idempotency.storage.base import NEVER
 from django_idempotency.support import finding
 from tests.integration.management.helpers import command
@@ -77,22 +73,6 @@ def test_status_the_dashboard_and_prometheus_name_the_bank_and_count_what_a_swee
     }
 
 
-def test_an_endpoint_no_longer_keeps_failing_when_its_held_keys_have_finished(db):
-    counts = Counter()
-
-    def count(sender, *, endpoint, outcome, **_):
-        counts[int(time.time() // 60), endpoint, outcome.value] += 1
-
-    counted.connect(count)
-    for _ in range(5):
-        leave_waiting(1)
-    counted.disconnect(count)
-    history.add_counts(connection, counts)
-    assert "W071" in read_status()
-    assert len(list(sweep("default", limit=10))) == 5
-    assert "W071" not in read_status()
-
-
 def test_the_headline_does_not_blame_a_system_for_changed_code(db):
     leave_waiting(2, held_reason=Reason("renamed", Cause.CODE_CHANGED))
     outside.held()
@@ -126,7 +106,6 @@ def test_the_slots_of_sweepers_count_nowhere(admin_client):
     assert document["faults"] == document["claims"] == document["unfinished"] == []
     assert scrape()["in_flight"] == scrape()["stale"] == 0
     assert "Nothing needs you" in admin_client.get(DASHBOARD).text
-    assert list(check_vanished_names("default")) == []
     history.record_oldest("default")
     assert not OldestInFlight.objects.exists()
 

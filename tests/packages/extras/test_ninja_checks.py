@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from functools import wraps
 
 import pytest
 from django.contrib.auth.decorators import login_required
@@ -15,7 +14,6 @@ from django.views.decorators.cache import never_cache
 from ninja import NinjaAPI, Router
 from ninja.decorators import decorate_view
 from ninja.operation import Operation
-from ninja.security import django_auth
 
 from django_idempotency import drf
 from django_idempotency.checks.registered import check_views
@@ -144,14 +142,3 @@ def test_ninja_still_has_the_private_method_that_the_guard_replaces(site, monkey
     monkeypatch.setattr(Operation, "run", without_checks)
     assert site.send(to="/api/pay", body={"amount": 5}).status_code == 500
     assert rows() == 1
-
-
-def test_a_check_finds_a_decorator_that_may_be_all_the_access_control(site):
-    def signed(function):
-        return wraps(function)(lambda request: function(request) if "Signature" in request.headers else None)
-
-    api, publish = add_api(site)
-    for name, auth, decorate in [("open", None, signed), ("closed", django_auth, signed), ("bare", None, lambda f: f)]:
-        api.post(name, auth=auth)(decorate(idempotent(endpoint=name, scope=lambda request: "stripe")(new())))
-    publish()
-    assert [each.id for each in check_views()] == ["django_idempotency.W045"]
