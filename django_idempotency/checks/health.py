@@ -46,7 +46,7 @@ HEALTH = {
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
     "W084": "Keep the keys out of publications",
-    "W074": "Keep encryption keys",
+    "W074": "Keep a replaced secret",
     "W073": "Look up the error of what keeps failing",
     "W070": "Look up the error of what keeps failing",
 }
