@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache, cached_property, partial
@@ -19,7 +19,6 @@ from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
 from .core import senders
-from .core.deprecation import warn
 from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
@@ -318,15 +317,6 @@ SETTINGS: dict[str, Setting] = {
     ),
 }
 
-# The settings that only format 1 had. For each: a present setting that takes the same values, and what to use instead.
-_FORMER_SETTINGS = {
-    "COUNTS_RETENTION": (SETTINGS["RETENTION"], "the default of 14 days, and PROMETHEUS for a longer history"),
-    "DETACH_TIMEOUT": (SETTINGS["RETENTION"], "the default of one minute"),
-    "REPLAYED_HEADER": (SETTINGS["HEADER"], "the header Idempotent-Replayed"),
-    "STRICT_KEYS": (SETTINGS["REQUIRED"], "the field key of a policy"),
-    "TOMBSTONES": (SETTINGS["RETENTION"], "a longer RETENTION, or REFUSE_LATE"),
-}
-
 
 def problems() -> list[tuple[str, str]]:
     """Return every fault of ``settings.IDEMPOTENCY`` as (message, hint)."""
@@ -342,8 +332,6 @@ def current() -> Settings:
     values, faults = _read(may_import=apps.ready)
     if faults:
         raise ImproperlyConfigured(" ".join(f"{message} {hint}" for message, hint in faults))
-    if "TOMBSTONES" in values:
-        return SettingsWithTombstones(values)
     return Settings(values)
 
 
@@ -356,8 +344,6 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     faults = []
     for name, value in configured.items():
         setting = SETTINGS.get(name)
-        if setting is None:
-            setting = _find_former_setting(name)
         if setting is None:
             nearest = get_close_matches(str(name).upper(), SETTINGS, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(sorted(SETTINGS))}."
@@ -374,23 +360,8 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     return values, faults
 
 
-def _find_former_setting(name: str) -> Setting | None:
-    """Return the former setting of this name, with a warning. None if there never was one."""
-    if name not in _FORMER_SETTINGS:
-        return None
-    pattern, successor = _FORMER_SETTINGS[name]
-    warn(f"IDEMPOTENCY[{name!r}]", successor)
-    return Setting(None, pattern.validate, f"It is deprecated. Use {successor} instead.", kind=type(pattern.default))
-
-
 class Settings:
     """The validated values as attributes, such as ``current().RETENTION``."""
-
-    # Only projects of format 1 set these.
-    COUNTS_RETENTION: timedelta | None = None
-    DETACH_TIMEOUT: timedelta | None = None
-    REPLAYED_HEADER: str | None = None
-    STRICT_KEYS = False
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.__dict__.update(values)
@@ -444,19 +415,6 @@ class Settings:
         if self._has_default_methods and not is_phased and policy.key is None:
             return UNSAFE_METHODS
         return frozenset(self.METHODS)
-
-
-class SettingsWithTombstones(Settings):
-    """Keeps each record for as long as its tombstone would have refused the key. A late retry is replayed."""
-
-    def __init__(self, values: dict[str, Any]) -> None:
-        self._without = Settings(values)
-        self._longer: timedelta = values["TOMBSTONES"]
-        super().__init__(values | {name: values[name] + self._longer for name in ("RETENTION", "MAX_RETENTION")})
-
-    def resolve(self, policy: IdempotencyPolicy) -> ResolvedPolicy:
-        resolved = self._without.resolve(policy)
-        return replace(resolved, retention=resolved.retention + self._longer)
 
 
 def _forget(*, setting: str, **_: object) -> None:

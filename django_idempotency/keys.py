@@ -17,8 +17,6 @@ from django.http import QueryDict
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.encoding import force_bytes
 
-from .conf import current
-from .core.errors import MalformedKey
 from .core.fingerprint import FORM, MULTIPART, looks_like_json
 from .core.keys import parse_key
 from .internals.django.requests import kept_body, parsed_form
@@ -57,8 +55,6 @@ def from_header(name: str) -> KeyFinder:
         raw = request.META.get(meta_name)
         if raw is None:
             return None
-        if current().STRICT_KEYS and name == current().HEADER and not str(raw).lstrip().startswith('"'):
-            raise MalformedKey("it is not in double quotes")
         # A middleware may have put a number there, and a test client puts anything.
         if isinstance(raw, bool) or not isinstance(raw, str | int | UUID):
             return parse_key("")

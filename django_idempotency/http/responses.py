@@ -21,7 +21,6 @@ from django.http.response import HttpResponseBase, HttpResponseRedirectBase
 from django.utils.cache import patch_vary_headers
 from django.utils.functional import cached_property
 
-from ..conf import current
 from ..core.errors import ResponseNotStored, without_arguments
 from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, select_replayable
 from ..core.policy import ResolvedPolicy
@@ -75,8 +74,6 @@ def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequ
     """
     response = build_response(policy.unpack(recorded), request)
     response[REPLAYED] = "true"
-    if former := current().REPLAYED_HEADER:
-        response[former] = "true"
     return response
 
 

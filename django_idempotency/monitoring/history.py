@@ -192,7 +192,7 @@ def read_waiting(alias: str, *, since: timedelta) -> dict[int, int]:
 
 def delete_old(alias: str) -> None:
     """Delete what is older than :data:`KEPT_FOR`."""
-    before = as_stored(datetime.now(timezone.utc) - (current().COUNTS_RETENTION or KEPT_FOR), alias)
+    before = as_stored(datetime.now(timezone.utc) - KEPT_FOR, alias)
     for model in (OutcomeCount, OldestInFlight):
         # A receiver for all models, such as that of an audit log, may not expect a composite key.
         delete_without_signals(model.objects.using(alias).filter(minute__lt=before))

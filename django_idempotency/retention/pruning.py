@@ -16,7 +16,6 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import QuerySet
 
-from ..conf import current
 from ..core.states import State
 from ..failpoints import hit_failpoint
 from ..internals.django.querysets import delete_without_signals
@@ -115,7 +114,7 @@ def prune(alias: str, *, dry_run: bool = False, progress: ShowProgress = lambda 
         yield from _prune_rows(alias, dry_run, progress)
         return
     with own_connection(alias) as connection:
-        if not dry_run and not removal.begin(connection, patience=current().DETACH_TIMEOUT or DETACH_TIMEOUT):
+        if not dry_run and not removal.begin(connection, patience=DETACH_TIMEOUT):
             raise AnotherPruner
         try:
             yield from _prune_partitions(connection, dry_run)
@@ -139,7 +138,7 @@ _OUTCOMES_WITHOUT_ACTION = {
 
 
 def _prune_partitions(connection: BaseDatabaseWrapper, dry_run: bool) -> Iterator[PruneResult]:
-    patience = current().DETACH_TIMEOUT or DETACH_TIMEOUT
+    patience = DETACH_TIMEOUT
     for planned in plan_actions(list_partitions(connection), removal.trusted_now(connection)):
         if dry_run or planned.action in (PartitionAction.KEEP, PartitionAction.REVIEW):
             outcome, reason = _OUTCOMES_WITHOUT_ACTION[planned.action], planned.reason
