@@ -57,12 +57,12 @@ _OPTIONS: dict[str, Any] = {
 # The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
 # takes up another claim, and may hang in another process.
 @shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
-def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
+def sweep(database: str | None = None, limit: int | None = None) -> dict[str, dict[str, int]]:
     """Resolve stale claims and send staged tasks for about a minute. With a backlog, it starts further tasks.
 
     :param database: one of DATABASES. None: all of them, one after the other.
-    :param limit: the most claims to resolve on each database. In a worker, the default sets no limit. With another
-        value, the task works alone.
+    :param limit: the most claims to resolve on each database. With a limit, the task starts no further tasks.
+        None: as many as its time allows.
     :returns: how many claims and tasks had each outcome, by database.
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """

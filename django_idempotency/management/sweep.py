@@ -34,6 +34,8 @@ from . import reports
 from .remaining import Remaining, count_remaining
 from .reports import Options, Output
 
+_LIMIT_FOR_EACH_THREAD = 1000
+
 
 @dataclass
 class SweepReport(reports.DatabaseReport):
@@ -77,7 +79,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=reports.positive(int),
-        default=reports.Default(sweeping.DEFAULT_LIMIT),
+        default=reports.Default(_LIMIT_FOR_EACH_THREAD),
         metavar="N",
         help="the most claims to sweep on each database (default: 1000 for each thread)",
     )
@@ -103,7 +105,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a claim needs review."""
     if isinstance(options["limit"], reports.Default):
-        options = {**options, "limit": sweeping.DEFAULT_LIMIT * options["concurrency"]}
+        options = {**options, "limit": _LIMIT_FOR_EACH_THREAD * options["concurrency"]}
     if options["dry_run"]:
         _preview(output, options)
     elif options["forever"]:

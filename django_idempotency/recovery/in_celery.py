@@ -69,13 +69,13 @@ def _is_in_worker(task: Task) -> bool:
     return not (task.request.called_directly or task.request.is_eager or task.app.conf.task_always_eager)
 
 
-def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float, time_limit: TimeLimit) -> Counter[str]:
+def sweep_in_task(task: Task, alias: str, *, limit: int | None, seconds: float, time_limit: TimeLimit) -> Counter[str]:
     """Do what the message of the running task asks for on one database, and count the outcomes."""
     if header := _read_header(task, _HELPER_HEADER):
         return _help(task, alias, json.loads(header), time_limit)
     sweeping.prepare(alias)
-    # Tasks share no count of claims, so a sweep with a limit of its own gets no helpers.
-    if _is_in_worker(task) and limit == sweeping.DEFAULT_LIMIT:
+    # Tasks share no count of claims, so a sweep with a limit gets no helpers.
+    if _is_in_worker(task) and limit is None:
         return _sweep_with_helpers(task, alias, seconds, time_limit)
     sweep = Sweep(alias, seconds, should_stop=time_limit.is_stopping, time_limit=time_limit)
     counted = _count(islice(sweep.run(), limit))

@@ -61,8 +61,6 @@ START_NO_MORE_AFTER = 60.0
 """Seconds after which a sweep leaves the remaining claims to the next one. If another system is down, each of them
 waits for a time-out: scheduled sweeps would pile up, and a service would never get to the next database."""
 
-DEFAULT_LIMIT = 1000
-
 _MOST_UNANSWERED = 3
 """After so many claims in a row without an answer, a helper ends. A single one may be a random error."""
 

@@ -22,7 +22,7 @@ from django_idempotency.models import Deadline
 from django_idempotency.operations import Declined, NotExecuted, System
 from django_idempotency.recovery import pauses, sweeping, taking, time_limit
 from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
-from django_idempotency.schedules import beat_schedule
+from django_idempotency.schedules import CONCURRENCY_HEADER, beat_schedule
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage import backlog
 from django_idempotency.storage.ages import SLOT_SCOPE, claims_in_flight
@@ -401,6 +401,12 @@ class TestCeleryMessages:
         self.deliver(delivery_info={"exchange": "", "routing_key": "low", "priority": 0}, timelimit=(900, 891))
         expected = {"queue": "low", "priority": 0, "time_limit": 900, "soft_time_limit": 891, "expires": 120}
         assert {name: self.messages[0][name] for name in expected} == expected
+
+    @pytest.mark.parametrize(("limit", "finished", "helpers"), [(None, 8, 2), (1000, 8, 0), (5, 5, 0)])
+    def test_only_a_sweep_without_a_limit_starts_helpers(self, workshop, limit, finished, helpers):
+        stuck(workshop, 8)
+        counted = self.deliver({"kwargs": {"limit": limit}, "headers": {CONCURRENCY_HEADER: 3}})
+        assert (counted, len(self.messages)) == ({"finished": finished}, helpers)
 
     def test_lost_messages_count_against_the_bound_until_their_lease_ends(self, workshop):
         stuck(workshop, 8)
