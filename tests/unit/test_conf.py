@@ -70,6 +70,7 @@ def test_an_unknown_key_is_answered_with_the_nearest_name(configure, subtests):
         ("MAXWAIT", "Did you mean 'MAX_WAIT'?"),
         ("HEADER_NAME", "Did you mean 'HEADER'?"),
         ("DATABASE", "Did you mean 'DATABASES'?"),
+        ("TOMBSTONES", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
         ("ZZZ", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
         (5, "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
     ]
