@@ -24,4 +24,6 @@ ACCEPTED: dict[str, str] = {
     "no longer true: metric django_idempotency_stuck is a gauge": _ONE_WAY,
     "no longer true: signal counted has the argument route": _ONE_WAY,
     "django_idempotency.operations.Operation.run: cannot be called any more": _ONE_WAY,
+    "django_idempotency.tasks.sweep(limit): Parameter default was changed": "Each number is a limit.",
+    "task django_idempotency.tasks.sweep(limit): Parameter default was changed": "Each number is a limit.",
 }
