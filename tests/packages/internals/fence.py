@@ -19,8 +19,6 @@ DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict",
 EXEMPT = {
     # Nothing public says whether a FieldFile is saved.
     "core/values/codec.py": {"_committed"},
-    # warnings.warn() can skip the frames of a package only from Python 3.12 on.
-    "core/deprecation.py": {"currentframe", "f_back", "f_code", "f_globals"},
 }
 """core/ may not import internals/."""
 
