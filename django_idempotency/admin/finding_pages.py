@@ -5,13 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from math import inf
 from typing import Any, NamedTuple
 
 from django.contrib.auth import get_permission_codename, get_user_model
 from django.db import Error as DatabaseFailure, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.utils.http import urlencode
 from django.utils.translation import gettext as _
 
 from ..conf import current
@@ -31,8 +29,6 @@ from .story import tell_decisions
 
 MOST_RESULTS = 50
 
-_LATEST_TIME = 1e11  # Python can show any earlier one.
-
 
 class _Result(NamedTuple):
     answer: str
@@ -41,9 +37,6 @@ class _Result(NamedTuple):
     found: Sequence[Any] = ()
     decisions: Sequence[tuple[str, str]] = ()
     """What people have decided about a record that is gone."""
-
-    reached: float = inf
-    """How far back a search got that can go on, in seconds since the epoch."""
 
     is_partial: bool = False
 
@@ -55,21 +48,19 @@ class _Findings:
     records: list[Any] = field(default_factory=list)
     endpoints_tried: set[str] = field(default_factory=set)
     unread_databases: list[str] = field(default_factory=list)
-    reached: list[float] = field(default_factory=list)
-    """``Search.reached`` of each database in which the time ran out."""
+    is_cut_short: bool = False
 
 
 def show_search(pages: KeyPages, request: HttpRequest) -> HttpResponse:
     """Search for a record. A single one opens at once."""
     customer = _read_parameter(request, "customer")
     key = _read_parameter(request, "key")
-    answer, found, decisions, reached, is_partial = _search(request, customer, key, sees_users=_may_view_users(request))
+    answer, found, decisions, is_partial = _search(request, customer, key, sees_users=_may_view_users(request))
     if found and not answer:
         return HttpResponseRedirect(pages.address_of(found[0]))
     if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
         answer = f"{answer} {display.DERIVED_KEY}"
     repeats = match_repeats(found)
-    further = {"customer": customer, "key": key, "before": str(reached)}
     context = {
         "title": _("Find a request"),
         "customer": customer,
@@ -77,7 +68,6 @@ def show_search(pages: KeyPages, request: HttpRequest) -> HttpResponse:
         "answer": answer,
         "events": decisions,
         "is_partial": is_partial,
-        "further": urlencode(further) if reached < inf else "",
         "found": [_describe_found(pages, record, repeats.get(record.pk, [])) for record in found],
     }
     return pages.render(request, "find.html", context)
@@ -98,15 +88,6 @@ def _describe_found(pages: KeyPages, key: Any, repeats: list[Any]) -> dict[str, 
 
 def _read_parameter(request: HttpRequest, name: str) -> str:
     return request.GET.get(name, "").replace("\0", "").strip()  # PostgreSQL takes no NUL.
-
-
-def _read_before(request: HttpRequest) -> float:
-    """Return from where the search goes on. Anything but a time begins a new search."""
-    try:
-        before = float(request.GET.get("before", ""))
-    except ValueError:
-        return inf
-    return before if 0 < before < _LATEST_TIME else inf
 
 
 def _may_view_users(request: Any) -> bool:
@@ -134,16 +115,15 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     exact_ids.extend(filter(None, map(as_id, keys)))
     if len(records) == 1 and records[0].pk in exact_ids:
         return _Result("", records)
-    if not records and not findings.unread_databases:
-        decisions = tell_decisions(request, exact_ids)
-        if decisions:
-            gone = _(
-                "The record of this request is gone. Read its history, and look at the payments before they pay again."
-            )
-            return _Result(gone, decisions=decisions)
-    doubt = _explain_doubt(findings, _read_before(request))
+    decisions = [] if records or findings.unread_databases else tell_decisions(request, exact_ids)
+    doubt = _explain_doubt(findings)
     if doubt:
-        return _Result(doubt, records[:MOST_RESULTS], reached=max(findings.reached, default=inf), is_partial=True)
+        return _Result(doubt, records[:MOST_RESULTS], decisions, is_partial=True)
+    if decisions:
+        gone = _(
+            "The record of this request is gone. Read its history, and look at the payments before they pay again."
+        )
+        return _Result(gone, decisions=decisions)
     if records:
         return _Result(_introduce(len(records), has_key=bool(keys)), records[:MOST_RESULTS])
     return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
@@ -156,7 +136,7 @@ def _search_databases(
     findings = _Findings()
     aliases = databases_of(request)
     for done, alias in enumerate(aliases):
-        # Each database gets its share, or going on would never reach the last one.
+        # Each database gets its share, or a large one would leave no time for the others.
         share = (deadline - time.monotonic()) / (len(aliases) - done)
         try:
             with closed_again(connections[alias]), time_limit(alias):
@@ -170,11 +150,10 @@ def _search_databases(
                     endpoints=findings.endpoints_tried,
                     deadline=time.monotonic() + share,
                     most=MOST_RESULTS + 1,
-                    before=_read_before(request),
                 )
                 findings.records += search.find()
                 if search.is_cut_short:
-                    findings.reached.append(search.reached)
+                    findings.is_cut_short = True
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
@@ -183,25 +162,18 @@ def _search_databases(
     return findings
 
 
-def _explain_doubt(findings: _Findings, before: float) -> str:
+def _explain_doubt(findings: _Findings) -> str:
     """Return why records may be missing from the result, or nothing if all were read."""
     if findings.unread_databases:
         unread = ", ".join(findings.unread_databases)
         return _("Nobody knows at the moment: %s cannot be read. Try again later.") % unread
-    sentences = []
-    if before < inf:
-        sentences.append(_("This search went on from %s.") % display.format_exact_time(before))
-    if inf in findings.reached:
-        sentences.append(
-            _("The search ran out of time, so requests may be missing. Give both customer and key, or the reference.")
-        )
-    elif findings.reached:
-        reached = display.format_exact_time(max(findings.reached))
-        text = _("The search ran out of time at about %s. A few newer records may be stored further back.")
-        sentences.append(text % reached)
-    elif sentences:
-        sentences.append(_("It has read all remaining records. Compare these with the ones before."))
-    if sentences and len(findings.records) > MOST_RESULTS:
+    if not findings.is_cut_short:
+        return ""
+    sentences = [
+        _("The search ran out of time, so requests may be missing. Give both customer and key, or the reference."),
+        _("Whoever is on call can search for longer, with manage.py idempotency show."),
+    ]
+    if len(findings.records) > MOST_RESULTS:
         sentences.append(_introduce(len(findings.records), has_key=False))
     return " ".join(sentences)
 

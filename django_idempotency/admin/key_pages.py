@@ -28,7 +28,6 @@ from .contents import response_of
 from .decision_pages import DecisionPages
 
 _MOST_OF_A_BODY = 20_000
-_SEARCH_FURTHER_FOR = 0.6  # seconds, so that a page comes within one
 
 
 class SingleKeyPages(DecisionPages):
@@ -56,16 +55,15 @@ class SingleKeyPages(DecisionPages):
         from .deferred import describe_told, find_references, find_repeats, may_be_double, summarize, tell_story
 
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
-        now = time.monotonic()
-        repeats = find_repeats(key, deadline=now + PATIENCE, enough_at=now + _SEARCH_FURTHER_FOR)
+        repeats = find_repeats(key, deadline=time.monotonic() + PATIENCE)
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
             "verdict": summarize(key, repeats),
             "repeats": [self.link_repeat(key, other) for other in repeats.records],
             "repeats_advice": display.NEW_KEY if may_be_double(key, repeats.records) else "",
-            "searched": "" if repeats.radius is None else display.describe_radius(key, repeats.radius),
-            "is_partial": repeats.is_partial,
+            "searched": display.describe_search(is_cut_short=repeats.is_cut_short) if repeats.is_searched else "",
+            "is_partial": repeats.is_cut_short,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "told": describe_told(key),
             "events": tell_story(key),

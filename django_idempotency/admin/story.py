@@ -111,7 +111,6 @@ _NOT_ALONE = Summary(
 _CHECK_THE_OTHER = gettext_lazy(
     "This one didn't go through. Before you pay again, let us check another one that came at about that time."
 )
-_DONE_AT_LEAST_ONCE = gettext_lazy("Done, and no other request was found nearby")
 _UNCHECKED = Summary("open", gettext_lazy("Answered, and other requests are not checked"), _WAIT)
 _IN_FLIGHT = {
     "in flight": Summary(
@@ -146,8 +145,6 @@ def summarize(key: Any, repeats: Repeats) -> Summary:
         return replace(summary, tone="open", tell=_CHECK_THE_OTHER) if is_refusal else _NOT_ALONE
     if repeats.is_cut_short:
         return _UNCHECKED
-    if repeats.is_partial:
-        return replace(summary, tone="open", title=summary.title if is_refusal else _DONE_AT_LEAST_ONCE)
     return summary
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 from argparse import ArgumentParser
-from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -59,7 +58,7 @@ def run(output: Output, options: Options) -> None:
     """:raises CommandError: the key was not released, or would not be."""
     if options["whatever_happened"] and not (options["reason"] or "").strip():
         raise CommandError("--whatever-happened needs a --reason: somebody will ask why it ran twice.")
-    alias, record = _find(output, options)
+    alias, record = _find(options)
     refusal = _release(alias, record, options)
     dry_run = options["dry_run"]
     document = {
@@ -82,7 +81,7 @@ def run(output: Output, options: Options) -> None:
     output.print(lines, document)
 
 
-def _find(output: Output, options: Options) -> tuple[str, Any]:
+def _find(options: Options) -> tuple[str, Any]:
     """Return the database and the record.
 
     :raises CommandError: there is none, or more than one.
@@ -95,7 +94,7 @@ def _find(output: Output, options: Options) -> tuple[str, Any]:
     def find(report: ShowReport) -> None:
         search = finding.Search(report.database, [key], scope=options["scope"])
         if options["whatever_happened"]:  # The key of one customer may have its answer, and that of another may not.
-            report.records = search.find(partial(output.track, report.database))
+            report.records = search.find()
         else:
             report.records = search.find_at_once()
 

@@ -1,7 +1,7 @@
 """Show the records of a key, of a customer, or of an id from the log or the admin.
 
 It also names the caller's other keys with the same request, or with a success close in time. No index helps with that,
-so it reads outwards from the record, and says how far it got. It ends with status 3 if there is no such record,
+so it reads all records, and says if the time ran out. It ends with status 3 if there is no such record,
 and with 1 if the time ran out before it had found the records.
 """
 
@@ -13,8 +13,6 @@ from argparse import ArgumentParser
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
-from functools import partial
-from math import inf
 from typing import Any
 
 from django.apps import apps
@@ -84,13 +82,11 @@ def run(output: Output, options: Options) -> None:
         alias = report.database
         deadline = time.monotonic() + options["time_limit"]
         search = finding.Search(alias, keys, callers, options["scope"], deadline=deadline)
-        report.records = search.find(partial(output.track, alias))
+        report.records = search.find()
         _add_causes(alias, report.records)
         _add_repeats(report.records, search, options["time_limit"])
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
-        if search.reached < inf:
-            report.error = f"{report.error}; it got back to about {display.format_exact_time(search.reached)}"
         if options["body"]:
             _add_bodies(report)
 
@@ -131,13 +127,10 @@ def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) 
         return
     repeats = match_repeats(records)  # The search has read the records of these scopes already.
     for record in records:
-        if record.pk not in repeats:
-            record.repeats = Repeats()
-        elif search.is_cut_short:
-            radius = max(record.claimed_at.timestamp() - search.reached, 0.0)
-            record.repeats = Repeats(repeats[record.pk], radius)
+        if record.pk in repeats:
+            record.repeats = Repeats(repeats[record.pk], is_searched=True, is_cut_short=search.is_cut_short)
         else:
-            record.repeats = Repeats(repeats[record.pk], inf)
+            record.repeats = Repeats()
 
 
 def _find_callers(customer: str) -> list[str]:
@@ -173,7 +166,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "response_size": record.response_size,
         "received": record.claimed_at.isoformat(),
         "same_request": [str(other.pk) for other in record.repeats.records if is_equal(record, other)],
-        "same_request_cut_short": record.repeats.is_partial,
+        "same_request_cut_short": record.repeats.is_cut_short,
         "close_in_time": [str(other.pk) for other in record.repeats.records if not is_equal(record, other)],
         "close_in_time_cut_short": record.repeats.is_cut_short,
     }
@@ -224,8 +217,8 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
         yield name, f"under the key {other.key}, {display.describe_gap(record, other)}: {answer}"
     if may_be_double(record, record.repeats.records):
         yield "note", display.NEW_KEY
-    if record.repeats.is_partial:
-        yield "note", f"{display.describe_radius(record, record.repeats.radius)} Raise --time-limit."
+    if record.repeats.is_cut_short:
+        yield "note", f"{display.describe_search(is_cut_short=True)} Raise --time-limit."
     if record.operation is not None:
         yield "operation", record.operation
     for why in record.given_up:

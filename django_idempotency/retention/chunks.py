@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from itertools import pairwise
-from math import inf
 from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import BooleanField, Max, Q, QuerySet
+from django.db.models import BooleanField, Q, QuerySet
 from django.db.models.expressions import RawSQL
 
 from ..core.states import State
@@ -38,30 +35,6 @@ SELECT
 FROM idempotency_partitions_v1('idempotency_key_sealed') WHERE lower_bound IS NOT NULL AND NOT pending ORDER BY 1 DESC
 """
 
-_FIRST_OF_ITS_BLOCK = """
-WITH own AS (SELECT tableoid, (ctid::text::point)[0] AS block FROM idempotency_key_sealed WHERE id = %s LIMIT 1)
-SELECT extract(epoch FROM sealed_at) FROM idempotency_key_sealed
-WHERE ctid = (SELECT ('(' || block || ',1)')::tid FROM own) AND tableoid = (SELECT tableoid FROM own)
-"""
-
-
-@dataclass(frozen=True)
-class TimedChunk:
-    """Records that are stored together, and the time in which they were sealed, in seconds since the epoch.
-
-    That time is taken from the first record and the first of the next chunk. PostgreSQL adds records at the end of a
-    partition, but after a vacuum it also fills gaps. So a chunk can have some records that are newer.
-    """
-
-    records: Keys
-    since: float = -inf
-    until: float = inf
-    fullness: float = 1.0
-    """From 0 to 1. The last chunk of a partition has only the blocks that are left."""
-
-    def distance_to(self, moment: float) -> float:
-        return max(self.since - moment, moment - self.until, 0.0)
-
 
 def split(connection: BaseDatabaseWrapper) -> list[Keys]:
     """Split all sealed records into chunks.
@@ -77,41 +50,6 @@ def split(connection: BaseDatabaseWrapper) -> list[Keys]:
         chunks.append(sealed.filter(rest, id__lte=last))
         rest = Q(id__gt=last)
     return [*chunks, sealed.filter(rest)]
-
-
-def split_by_time(connection: BaseDatabaseWrapper) -> list[TimedChunk]:
-    """Like ``split``, with the newest chunk first. Without partitions, any chunk can have records of any time."""
-    if not store_for(connection.alias).partitioned:
-        return [TimedChunk(chunk) for chunk in split(connection)]
-    timed: list[TimedChunk] = []
-    for partition, size in _partitions(connection):
-        if size:
-            timed += _add_times(partition, size)
-    return sorted(timed, key=lambda chunk: chunk.until, reverse=True)
-
-
-def _add_times(partition: Keys, size: int) -> Iterator[TimedChunk]:
-    starts = range(0, size, _BLOCKS)
-    sealed_at = dict(_probe(partition, starts).values_list("block", "sealed_at"))
-    at_end = partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))).aggregate(newest=Max("sealed_at"))
-    bounds = [*map(sealed_at.get, starts), at_end["newest"]]
-    for start, chunk, (first, following) in zip(starts, _split(partition, size), pairwise(bounds), strict=True):
-        fullness = min((size - start) / _BLOCKS, 1.0)
-        if first is None or following is None:  # Those records were deleted or moved.
-            yield TimedChunk(chunk, fullness=fullness)
-        else:
-            since, until = sorted([first.timestamp(), following.timestamp()])
-            yield TimedChunk(chunk, since, until, fullness)
-
-
-def find_place(connection: BaseDatabaseWrapper, record: IdempotencyKey) -> float:
-    """Return the time of the records beside which this one is stored. It is earlier than its own if it fills a gap."""
-    if record.sealed_at is not None and store_for(connection.alias).partitioned:
-        with connection.cursor() as cursor:
-            cursor.execute(_FIRST_OF_ITS_BLOCK, [record.pk])
-            if row := cursor.fetchone():
-                return float(row[0])
-    return (record.sealed_at or record.claimed_at).timestamp()
 
 
 def latest(connection: BaseDatabaseWrapper) -> list[Keys]:

@@ -6,13 +6,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone as timezones
-from math import inf
-from time import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from django.apps import apps
-from django.conf import settings
 from django.utils import timezone
 from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
@@ -239,28 +236,18 @@ def format_time(when: datetime) -> str:
     return date_format(when, "DATETIME_FORMAT")
 
 
-def format_exact_time(when: datetime | float) -> str:
+def format_exact_time(when: datetime) -> str:
     """Return the time with its seconds, by which two requests are compared."""
-    if not isinstance(when, datetime):
-        when = datetime.fromtimestamp(when, timezones.utc if settings.USE_TZ else None)
     if timezone.is_aware(when):
         when = timezone.localtime(when)
     return date_format(when, "Y-m-d H:i:s")
 
 
-def describe_radius(key: IdempotencyKey, radius: float) -> str:
-    """Say how far the search for the other requests of a key has looked."""
-    if radius == inf:
-        return _("All records were searched for other requests.")
-    if not radius:
+def describe_search(*, is_cut_short: bool) -> str:
+    """Say whether the search for the other requests of a key has read all records."""
+    if is_cut_short:
         return _("The search for other requests ran out of time. Look at the payments.")
-    received = key.claimed_at.timestamp()
-    times = {"since": format_exact_time(received - radius), "until": format_exact_time(min(received + radius, time()))}
-    text = _(
-        "The search for other requests has read only where the records of %(since)s to %(until)s are usually stored. "
-        "Some are stored elsewhere."
-    )
-    return text % times
+    return _("All records were searched for other requests.")
 
 
 def explain_refusal(reason: Refusal) -> str:

@@ -1,25 +1,23 @@
 """Find records by a key, a customer or both, without the scope that their ids are made of.
 
 One query finds the claims in flight with a key. No index holds the keys of sealed records. If the customer is known,
-the ids that the key can have are tried for each endpoint. Otherwise the records are searched chunk by chunk,
-the newest first.
+the ids that the key can have are tried for each endpoint. Otherwise one query reads all sealed records,
+under a time limit.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import product
-from math import inf
 from typing import Any
 from uuid import UUID
 
 from django.contrib.auth import get_user_model
 from django.core.exceptions import FieldDoesNotExist, ValidationError
-from django.db import Error as DatabaseFailure, connections
 from django.db.models import Q, QuerySet
 
 from ..conf import current
@@ -29,15 +27,12 @@ from ..core.states import State
 from ..models import IdempotencyKey
 from ..monitoring.accounting import looks_derived
 from ..operations.derivation import derive_key
-from ..retention import chunks
 from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
 from ..storage.contents import measure_body
-from ..transactions import sqlstates
-from ..transactions.errors import sqlstate
-from ..transactions.state import time_limit
+from .deadlines import read_in_time
 from .pasted import tidy
 
 _MOST_USERS = 20
@@ -53,7 +48,6 @@ class Search:
     :param endpoints: where the callers may have sent the key. A record there saves reading all the others.
     :param deadline: when to give up, by ``time.monotonic()``.
     :param most: how many of the latest records are wanted.
-    :param before: the ``reached`` of an earlier search, from which this one goes on.
     """
 
     alias: str
@@ -63,11 +57,8 @@ class Search:
     endpoints: Iterable[str] = ()
     deadline: float | None = None
     most: int | None = None
-    before: float = inf
     is_cut_short: bool = False
     """Whether the time ran out, so that a record may exist although it was not found."""
-    reached: float = inf
-    """If the time ran out, how far back the records were read, in seconds since the epoch."""
 
     def find_at_once(self) -> list[Any]:
         """Return the record with this id. Without one, return the claims in flight, and those with an expected id."""
@@ -82,24 +73,17 @@ class Search:
         in_flight = self._read(self._with_key(records.filter(state=State.IN_FLIGHT.value)))
         return self._latest([*in_flight, *self._read(records.filter(pk__in=expected))])
 
-    def find(self, track: Callable[[list[Any]], Iterable[Any]] = iter) -> list[Any]:
-        """Return the records in any state, the latest last.
-
-        :param track: yields the chunks that it is given, and can report the progress.
-        """
+    def find(self) -> list[Any]:
+        """Return the records in any state, the latest last."""
         found = self.find_at_once()
         if self._is_complete(found):
             return found
-        unread = [chunk for chunk in chunks.split_by_time(connections[self.alias]) if chunk.until <= self.before]
-        for chunk in track(unread):
-            sealed = read_in_time(self._select(self._with_key(chunk.records)), self.deadline)
-            if sealed is None:
-                self.is_cut_short = True
-                # The time of the first chunk can still grow, and a search that went on from it would skip that chunk.
-                self.reached = self.before if chunk is unread[0] else chunk.until
-                break
-            found = self._latest([*found, *sealed])
-        return found
+        sealed = IdempotencyKey.objects.using(self.alias).filter(state=State.SEALED.value)
+        more = read_in_time(self._select(self._with_key(sealed)), self.deadline)
+        if more is None:
+            self.is_cut_short = True
+            return found
+        return self._latest([*found, *more])
 
     def _is_complete(self, found: list[Any]) -> bool:
         """Return whether the search by ids has made it needless to read all sealed records."""
@@ -158,23 +142,6 @@ class Search:
         distinct = {(record.pk, record.claimed_at): record for record in records}
         ordered = sorted(distinct.values(), key=lambda record: (record.claimed_at, record.pk))
         return ordered[-self.most :] if self.most else ordered
-
-
-def read_in_time(records: QuerySet[IdempotencyKey], deadline: float | None) -> list[Any] | None:
-    """Return None if the time runs out. The deadline is by ``time.monotonic()``."""
-    if deadline is None:
-        return list(records)
-    left = deadline - time.monotonic()
-    if left <= 0:
-        return None
-    try:
-        # Long enough for the statements that end the block, and short enough for PostgreSQL's integer.
-        with time_limit(records.db, "statement_timeout", min(max(left, 0.5), 3600)):
-            return list(records)
-    except DatabaseFailure as error:
-        if sqlstate(error) != sqlstates.QUERY_CANCELED:
-            raise
-        return None
 
 
 def _list_derived_keys(scope: str, key: str, steps: Any) -> list[str]:

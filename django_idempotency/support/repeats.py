@@ -5,28 +5,25 @@ That retry may be an equal request. With a new card token it is another one, and
 
 from __future__ import annotations
 
-import time
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import timedelta
-from math import inf
 from typing import Any
 from urllib.parse import unquote
 from uuid import UUID
 
-from django.db import connections
 from django.db.models import Case, F, Q, QuerySet, Value, When
 from django.db.models.functions import Greatest
 
 from ..core.fingerprint import PLAIN_SCHEME
 from ..core.scope import WITHOUT_KEY, endpoint_of
+from ..core.states import State
 from ..discovery.endpoints import find_webhook_endpoints
 from ..models import IdempotencyKey
-from ..retention import chunks
 from ..storage.ages import claims_in_flight, span, with_ages
-from .finding import read_in_time
+from .deadlines import read_in_time
 
 CLOSE = timedelta(minutes=30)
 """Long enough for a customer who waits for a page, gives up, and fetches another card."""
@@ -39,51 +36,26 @@ class Repeats:
     """The other records of a caller at an endpoint that are equal to one record, or close to it in time."""
 
     records: list[Any] = field(default_factory=list)
-    radius: float | None = None
-    """How many seconds before and after the record were searched. None if it is of a kind that has no repeats."""
-
-    @property
-    def is_partial(self) -> bool:
-        """Whether some chunks were not read. Any of them can have a record that fills a gap."""
-        return self.radius not in (None, inf)
-
-    @property
-    def is_cut_short(self) -> bool:
-        """Whether not even the chunks of the time around the record were read."""
-        return self.radius is not None and self.radius < CLOSE.total_seconds()
+    is_searched: bool = False
+    """False if the record is of a kind that has no repeats."""
+    is_cut_short: bool = False
+    """Whether the time ran out, so that there may be more."""
 
 
-def find_repeats(record: Any, deadline: float, *, enough_at: float = inf) -> Repeats:
-    """Read outwards from the record until the deadline.
-
-    :param enough_at: an earlier deadline, which applies once the chunks that are close in time have been read.
-    """
+def find_repeats(record: Any, deadline: float) -> Repeats:
+    """Search all records of the same database. The deadline is by ``time.monotonic()``."""
     if not _is_comparable(record, find_webhook_endpoints()):
         return Repeats()
-    connection = connections[record._state.db]  # noqa: SLF001 - documented
-    # The claims first: one that is sealed meanwhile is then found among the others.
-    found = read_in_time(_select(record, claims_in_flight(connection.alias)), deadline)
-    if found is None:
-        return Repeats(radius=0.0)
-    received = record.claimed_at.timestamp()
-    place = chunks.find_place(connection, record)
-
-    def measure(chunk: chunks.TimedChunk) -> float:
-        return min(chunk.distance_to(received), chunk.distance_to(place))
-
-    unread = sorted(chunks.split_by_time(connection), key=measure)
-    if sum(chunk.fullness for chunk in unread) <= 1:  # A small table is read whole, however busy the server is.
-        enough_at = inf
-    while unread:
-        if time.monotonic() > enough_at and measure(unread[0]) >= CLOSE.total_seconds():
-            break
-        sealed = read_in_time(_select(record, unread[0].records), deadline)
-        if sealed is None:
-            break
-        found += sealed
-        del unread[0]
-    radius = min((chunk.distance_to(received) for chunk in unread), default=inf)
-    return Repeats(_choose(record, found), radius)
+    alias = record._state.db  # noqa: SLF001 - documented
+    # The claims by themselves, because they are few, and so are found even if the time runs out. And first, because
+    # one that is sealed meanwhile is then found among the others.
+    found: list[Any] = []
+    for records in (claims_in_flight(alias), IdempotencyKey.objects.using(alias).filter(state=State.SEALED.value)):
+        more = read_in_time(_select(record, records), deadline)
+        if more is None:
+            return Repeats(_choose(record, found), is_searched=True, is_cut_short=True)
+        found += more
+    return Repeats(_choose(record, found), is_searched=True)
 
 
 def match_repeats(records: Iterable[Any]) -> dict[UUID, list[Any]]:
@@ -140,7 +112,7 @@ def _choose(record: Any, others: Iterable[Any]) -> list[Any]:
 
 
 def _select(record: Any, records: QuerySet[IdempotencyKey]) -> Any:
-    """Return those that ``_choose`` would keep, because a partner can have very many in one chunk."""
+    """Return those that ``_choose`` would keep, because a partner can have very many."""
     equal = Q(fingerprint=bytes(record.fingerprint))
     is_refused = Q(response_status__range=(400, 499))
     others = records.filter(equal | ~is_refused, scope=record.scope).exclude(pk=record.pk)

@@ -307,7 +307,6 @@ def test_no_page_reads_more_than_it_may_show(viewer):
     with CaptureQueriesContext(connection) as queries:
         assert "key-1" in viewer.get(detail(IdempotencyKey(pk="c4ca4238-a0b9-2382-0dcc-509a6f75849b"))).content.decode()
     for query in queries:
-        # It reads a limited number of blocks. test_busy_table.py counts them.
-        is_search_for_repeats = '"fingerprint" = ' in query["sql"] or "ctid" in query["sql"]
+        is_search_for_repeats = '"fingerprint" = ' in query["sql"]  # A time limit ends that one.
         if '"idempotency_key"' in query["sql"] and not is_search_for_repeats:
             assert rows_read(query["sql"]) <= 10, "a page is one record"

@@ -17,6 +17,7 @@ from django_idempotency.core.states import RecordedResponse, Verdict
 from django_idempotency.management.reports import NEEDS_ATTENTION
 from django_idempotency.operations import Answer, Op
 from django_idempotency.retention import chunks, forgetting
+from django_idempotency.support import finding
 from tests.support.databases.backends import on_both_stores, on_sqlite
 from tests.support.databases.keys import CREATED, new_claim, rival_of
 
@@ -168,7 +169,7 @@ def test_all_whose_key_it_is_are_told(keys):
 def test_with_a_scope_or_by_its_id_a_record_is_found_without_reading_the_others(keys, monkeypatch):
     key = f"1-{uuid4()}"
     wanted, _ = (keys.sealed(new_claim(key=key, scope=f"{whose} shop:POST")) for whose in "ab")
-    monkeypatch.setattr(chunks, "split_by_time", lambda connection: [])
+    monkeypatch.setattr(finding, "read_in_time", lambda records, deadline: [])
     document, _ = as_json("show", key, "--scope", wanted.scope)
     assert [record["id"] for record in document["databases"][0]["records"]] == [str(wanted.id)]
     assert command("show", key, "--scope", "c shop:POST")[1].returncode == NEEDS_ATTENTION

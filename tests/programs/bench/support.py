@@ -54,11 +54,11 @@ def _measure(client: Any, customer: Any, rows: int, rounds: int) -> Iterator[str
 
     def open_key() -> str:
         page = client.get(f"{LIST}{first.pk}/change/").content.decode()
-        return "the payment 5 s later" if str(twin.pk) in page else "nothing"
+        return _note_time_out(page, "the payment 5 s later" if str(twin.pk) in page else "nothing")
 
     def search() -> str:
         page = client.get(f"{LIST}find/", {"customer": customer.username}).content.decode()
-        return f"{sum(str(each.pk) in page for each in (first, twin, latest))} of 3"
+        return _note_time_out(page, f"{sum(str(each.pk) in page for each in (first, twin, latest))} of 3")
 
     floor = None
     for name, act in (("the floor", read_all), ("a key's page", open_key), ("search by customer", search)):
@@ -66,6 +66,10 @@ def _measure(client: Any, customer: Any, rows: int, rounds: int) -> Iterator[str
         floor = floor or median(times)
         found = ", ".join(sorted(set(results)))
         yield f"| {rows:,} | {name} | {median(times):.0f} | {max(times):.0f} | {median(times) / floor:.2f} | {found} |"
+
+
+def _note_time_out(page: str, found: str) -> str:
+    return f"{found} (out of time)" if "ran out of time" in page else found
 
 
 def _time(act: Callable[[], str]) -> tuple[float, str]:

@@ -1,0 +1,70 @@
+"""Read records until a deadline, at which the database itself ends the query."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+
+from django.db import Error as DatabaseFailure, connections
+from django.db.models import QuerySet
+
+from ..core.contexts import contextmanager
+from ..transactions import sqlstates
+from ..transactions.errors import sqlstate
+from ..transactions.state import time_limit
+
+_SHORTEST = 0.5  # seconds. The limit also applies to the statements that take it back.
+_LONGEST = 7 * 24 * 3600  # PostgreSQL counts milliseconds in 32 bits.
+
+_SQLITE_STEPS = 10_000  # After so many steps of a query, SQLite asks whether to go on.
+
+
+def read_in_time(records: QuerySet[Any], deadline: float | None) -> list[Any] | None:
+    """Return None if the time runs out. The deadline is by ``time.monotonic()``."""
+    if deadline is None:
+        return list(records)
+    left = deadline - time.monotonic()
+    if left <= 0:
+        return None
+    try:
+        with _limit_statements(connections[records.db], min(max(left, _SHORTEST), _LONGEST)):
+            return list(records)
+    except DatabaseFailure as error:
+        if sqlstate(error) == sqlstates.QUERY_CANCELED or str(error) == "interrupted":  # The latter is SQLite's.
+            return None
+        raise
+
+
+def _limit_statements(connection: Any, seconds: float) -> AbstractContextManager[None]:
+    if connection.vendor == "sqlite":
+        return _interrupt_after(connection, seconds)
+    if connection.vendor != "mysql":
+        return time_limit(connection.alias, "statement_timeout", seconds)
+    if connection.mysql_is_mariadb:
+        return _set_variable(connection, "max_statement_time", seconds)
+    return _set_variable(connection, "max_execution_time", round(seconds * 1000))
+
+
+@contextmanager
+def _interrupt_after(connection: Any, seconds: float) -> Iterator[None]:
+    end = time.monotonic() + seconds
+    connection.ensure_connection()
+    connection.connection.set_progress_handler(lambda: time.monotonic() > end, _SQLITE_STEPS)
+    try:
+        yield
+    finally:
+        connection.connection.set_progress_handler(None, 0)
+
+
+@contextmanager
+def _set_variable(connection: Any, name: str, value: float) -> Iterator[None]:
+    with connection.cursor() as cursor:
+        cursor.execute(f"SELECT @@SESSION.{name}")
+        (before,) = cursor.fetchone()
+        cursor.execute(f"SET SESSION {name} = %s", [value])
+        try:
+            yield
+        finally:
+            cursor.execute(f"SET SESSION {name} = %s", [before])
