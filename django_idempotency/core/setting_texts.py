@@ -58,7 +58,7 @@ def to_list(value: object) -> object:
     return value
 
 
-def to_duration(value: object, parse_other: Callable[[str], timedelta | None]) -> object:
+def to_duration(value: object, parse_other: Callable[[str], timedelta | None] = lambda _: None) -> object:
     """Convert a number of seconds, a text such as ``1h 30m``, or one that ``parse_other`` reads."""
     with suppress(OverflowError, ValueError):
         if isinstance(value, int | float) and not isinstance(value, bool):
@@ -71,6 +71,7 @@ def to_duration(value: object, parse_other: Callable[[str], timedelta | None]) -
 
 
 def _parse_duration(text: str, parse_other: Callable[[str], timedelta | None]) -> timedelta | None:
+    """Read units here, because pytimeparse2 and humanfriendly take ``1M`` for a minute: records would expire early."""
     if re.fullmatch(r"\d+,\d{3}", text):  # Django would read "86,400" as 86.4 seconds.
         return None
     amounts = _AMOUNT.findall(text)

@@ -20,7 +20,6 @@ from django.urls import get_urlconf
 from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
 from ..core.fingerprint import Content
-from ..core.first_sent import age_of, parse_first_sent, time_of_uuid7
 from ..core.keys import check_built_key, check_sent_key, refuse_placeholder
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
 from ..internals.django.texts import path_without_language
@@ -28,6 +27,7 @@ from ..keys import KeyFinder, from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
 from .arguments import arguments_as_text, as_text
 from .bodies import call_and_rewind, preserve_request, read_body
+from .first_sent import age_of, parse_first_sent, time_of_uuid7
 
 FindKey: TypeAlias = Callable[[Any], object]
 

@@ -6,7 +6,6 @@ It changes nothing, and ends with status 3 if it finds any.
 
 from __future__ import annotations
 
-import re
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -18,8 +17,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 from django.db import router
 from django.utils import timezone
-from django.utils.dateparse import parse_date, parse_datetime
+from django.utils.dateparse import parse_datetime
 
+from ..core.setting_texts import to_duration
 from ..core.wording import in_words, number_of, spell_duration, visible
 from ..monitoring import reconciling
 from ..monitoring.reconciling import Duplicates
@@ -27,8 +27,6 @@ from . import reports
 from .exports import comparing
 from .reports import Options, Output
 
-_SPAN = re.compile(r"(\d{1,5})([mhd])")
-_UNITS = {"m": timedelta(minutes=1), "h": timedelta(hours=1), "d": timedelta(days=1)}
 _DEFAULT_LIMIT = reports.Default(20)
 
 
@@ -72,14 +70,12 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def _moment(text: str) -> datetime:
-    span = _SPAN.fullmatch(text)
-    if span:
-        number, unit = span.groups()
-        return timezone.now() - int(number) * _UNITS[unit]
+    span = to_duration(text)
     try:
-        day = parse_date(text)
-        moment = datetime.combine(day, datetime.min.time()) if day else parse_datetime(text)
-    except ValueError:
+        if isinstance(span, timedelta):
+            return timezone.now() - span
+        moment = parse_datetime(text)
+    except (OverflowError, ValueError):
         moment = None
     if moment is None:
         raise ArgumentTypeError(f"{text!r} is neither a span such as 12h nor a date or time")

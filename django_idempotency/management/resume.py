@@ -91,7 +91,7 @@ def run(output: Output, options: Options) -> None:
 
 
 def _parse_age(text: str) -> timedelta:
-    age = to_duration(text, parse_other=lambda _: None)
+    age = to_duration(text)
     if not isinstance(age, timedelta) or age > _LONGEST_AGE:
         raise ArgumentTypeError(f"{text!r} is not an age such as 90m, 12h or 7d")
     return age

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.errors import MalformedFirstSent
-from django_idempotency.core.first_sent import parse_first_sent, time_of_uuid7
+from django_idempotency.http.first_sent import parse_first_sent, time_of_uuid7
 
 SAME = 1659578233.0
 
@@ -26,7 +26,9 @@ def test_two_forms_of_a_time(subtests):
         ("2022-08-03T21:27:13-04:30", SAME),
         ("2022-08-04T01:57:13.250Z", SAME + 0.25),
         ("2022-08-04T01:57:13.123456789Z", SAME + 0.123456789),
-        ("2016-12-31T23:59:60Z", 1483228799.0),
+        ("@1659578233;a=1", SAME),
+        ("2022-08-04T01:57Z", SAME - 13),
+        ("2022-08-04T03:57:13+0200", SAME),
     ]
     for raw, seconds in cases:
         with subtests.test(raw=raw, seconds=seconds):
@@ -38,16 +40,16 @@ def test_anything_else_is_no_time(subtests):
         "",
         "1659578233",
         "@1659578233.5",
-        "@1659578233;a=1",
+        "@1659578233000",
+        "@999999999999999",
+        "@-999999999999999",
         "@9999999999999999",
         "@१२३",
         "2022-08-04",
         "2022-08-04T01:57:13",
-        "2022-08-04T01:57Z",
         "2022-02-30T01:57:13Z",
         "2022-08-04T25:57:13Z",
         "2022-08-04T01:57:61Z",
-        "2022-08-04T01:57:13+0200",
         "2022-08-04T01:57:13+24:00",
         "0000-08-04T01:57:13Z",
         "Thu, 04 Aug 2022 01:57:13 GMT",

@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import csv
 import re
-import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
-from functools import partial
 from io import BytesIO, TextIOWrapper
-from itertools import repeat
 from pathlib import Path
-from tempfile import TemporaryFile
 from typing import IO
-
-from ...core.contexts import contextmanager
 
 Rows = Iterator[tuple[int, list[str]]]
 """The rows that are not empty, each with the number of its first line."""
@@ -24,7 +16,13 @@ Rows = Iterator[tuple[int, list[str]]]
 SEPARATORS = "\t;|,"
 """The comma is last, because amounts and names often contain one."""
 
-_BUFFER_BYTES = 8 * 1024 * 1024
+_ENCODINGS = ["utf_8", "utf_16", "cp1252", "latin_1"]
+"""An export has too few words to tell more code pages apart. Latin-1 reads any other, and garbles only letters outside
+ASCII: a reference with those is then listed as unknown."""
+
+_BYTE_ORDER_MARK = re.compile("\ufeff|ï»¿")
+"""Files that were joined have one at the start of each part. The second form is how a code page reads it."""
+
 _HINT_FOR_EXCEL = re.compile(r"sep=.")
 _TEXT_FORMULA = re.compile(r'^="(.*)"$')
 
@@ -33,57 +31,27 @@ class UnreadableExport(ValueError):
     """The message continues a sentence that begins with the name of the file."""
 
 
-@contextmanager
-def open_export(path: str) -> Iterator[IO[str]]:
+def open_export(path: str) -> IO[str]:
     """Open a file, or standard input for ``-``, so that it can be read several times."""
+    from charset_normalizer import from_bytes  # Every command imports this module.
+
+    content = _read_bytes(path)
+    # With an empty sample, the first encoding that fits wins. Judging keys and amounts as prose misreads valid UTF-8.
+    match = from_bytes(content, cp_isolation=_ENCODINGS, steps=1, chunk_size=0, preemptive_behaviour=False).best()
+    if match is None:
+        raise UnreadableExport("is in an unknown encoding. Save it as UTF-8.")
+    return TextIOWrapper(BytesIO(content), match.encoding, newline="\n")
+
+
+def _read_bytes(path: str) -> bytes:
     try:
-        with ExitStack() as stack:
-            content = _open_bytes(path, stack)
-            yield stack.enter_context(_decode(content))
+        if path != "-":
+            return Path(path).read_bytes()
+        if hasattr(sys.stdin, "buffer"):
+            return sys.stdin.buffer.read()
+        return sys.stdin.read().encode()
     except (OSError, UnicodeError) as error:
         raise UnreadableExport(f"cannot be read: {error}. Pass a CSV file, or one key or reference a line.") from error
-
-
-def _open_bytes(path: str, stack: ExitStack) -> IO[bytes]:
-    if path != "-":
-        file = stack.enter_context(Path(path).open("rb"))  # noqa: SIM115 - the stack closes it
-        if file.seekable():
-            return file
-        return _copy_pipe(file, stack)
-    if hasattr(sys.stdin, "buffer"):
-        return _copy_pipe(sys.stdin.buffer, stack)
-    return BytesIO(sys.stdin.read().encode())
-
-
-def _copy_pipe(pipe: IO[bytes], stack: ExitStack) -> IO[bytes]:
-    start = pipe.read(_BUFFER_BYTES)
-    if len(start) < _BUFFER_BYTES:  # A small export needs no writable disk.
-        return BytesIO(start)
-    copy = stack.enter_context(TemporaryFile())  # noqa: SIM115 - the stack closes it
-    copy.write(start)
-    shutil.copyfileobj(pipe, copy)
-    copy.seek(0)
-    return copy
-
-
-def _decode(content: IO[bytes]) -> IO[str]:
-    if content.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
-        return TextIOWrapper(content, "utf-16", newline="")
-    if _is_utf8(content):
-        return TextIOWrapper(content, "utf-8", newline="")
-    # Another code page garbles only letters outside ASCII, and a reference with those is then listed as unknown.
-    return TextIOWrapper(content, "cp1252", errors="replace", newline="")
-
-
-def _is_utf8(content: IO[bytes]) -> bool:
-    content.seek(0)
-    blocks = iter(partial(content.read, _BUFFER_BYTES), b"")
-    try:
-        for _ in codecs.iterdecode(blocks, "utf-8"):
-            pass
-    except UnicodeDecodeError:
-        return False
-    return True
 
 
 def read_rows(file: IO[str], separator: str | None) -> Rows:
@@ -117,25 +85,14 @@ def _read_lines(file: IO[str]) -> Iterator[str]:
             raise UnreadableExport(
                 "is not text: it has NUL bytes. If it is a workbook or an archive, save the table as CSV."
             )
-        line = raw.replace("\ufeff", "")  # Files that were joined have a byte order mark at the start of each part.
-        if number == 1:
-            line = line.removeprefix(codecs.BOM_UTF8.decode("cp1252"))
-            if _HINT_FOR_EXCEL.fullmatch(line):
-                line = ""
+        line = _BYTE_ORDER_MARK.sub("", raw)
+        if number == 1 and _HINT_FOR_EXCEL.fullmatch(line):
+            line = ""
         yield line
 
 
 def _split_lines(file: IO[str]) -> Iterator[str]:
-    """Yield the lines without their ends. Any number of carriage returns before a line feed end only one line."""
+    """Yield the lines without their ends. Universal newlines would count CR CR LF, from scripts on Windows, twice."""
     file.seek(0)
-    returns = 0
     for line in file:
-        if returns and line == "\r":
-            returns += 1
-        elif returns and line == "\r\n":
-            returns = 0
-        else:
-            if returns:
-                yield from repeat("", returns - 1)
-            yield line.rstrip("\r\n")
-            returns = int(line.endswith("\r"))
+        yield from line.rstrip("\r\n").split("\r")

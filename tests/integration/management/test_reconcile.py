@@ -114,7 +114,7 @@ def test_from_when_on(account):
     """The earlier one of the two may be older than that."""
     ago(ChargeFactory.create(account=account, reference="order-1"), minutes=150)
     ago(ChargeFactory.create(account=account, reference="order-1"), minutes=110)
-    for since, found in (("2h", 1), ("100m", 0), ("1d", 1), ((timezone.now() - 2 * HOUR).isoformat(), 1)):
+    for since, found in (("2h", 1), ("1h 40m", 0), ("1d", 1), ((timezone.now() - 2 * HOUR).isoformat(), 1)):
         assert as_json("--since", since)[0]["payments.Charge"]["duplicates"] == found, since
 
 
@@ -130,7 +130,7 @@ def test_a_time_with_an_offset_is_that_moment_with_and_without_time_zones(settin
 
 @pytest.mark.full
 def test_times_that_are_none():
-    for since in ("yesterday", "5", "2026-13-01", "-1d"):
+    for since in ("yesterday", "5", "2026-13-01", "-1d", "999999d"):
         assert "neither a span" in str(reconcile(f"--since={since}")[1]), since
 
 

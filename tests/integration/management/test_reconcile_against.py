@@ -6,6 +6,7 @@ import json
 import re
 import tracemalloc
 from contextlib import suppress
+from importlib import import_module
 from io import BytesIO, StringIO, TextIOWrapper
 
 import pytest
@@ -126,6 +127,8 @@ def test_a_value_that_is_listed_twice_is_a_possible_double_charge(reconcile, pai
         ("{lost},42.00\n{paid},42.00", "utf-8"),
         ('note,key\n"two\nlines, ""quoted""",{lost}\n,="{paid}"', "utf-8"),
         ("sep=;\r\nBetrag;Schlüssel\r\n4,20 €;{lost}\r\n;\r\n4,20 €;{upper}\r\n", "cp1252"),
+        ("Betrag;Schlüssel\n4,20;{lost}\n4,20;{paid}", "cp850"),
+        ("ï»¿{lost},Müller\n{paid},Meier", "cp1252"),
         ("Payments\n\nkey\tamount\n{lost}\t1\nkey\tamount\n{paid}\t1\nTotal\t2", "utf-16"),
     ],
 )
@@ -133,6 +136,16 @@ def test_an_export_gives_the_same_findings_as_a_clean_list(reconcile, paid, layo
     for by in (BY_KEY, BY_NAME):
         status, lines = reconcile(layout.format(lost=LOST, paid=paid, upper=paid.upper()), by, encoding=encoding)
         assert (status, lines[:2]) == (3, ["1 of 2 accounted for", f"  {LOST}: unknown"])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\r\r\n"])
+def test_a_reference_outside_ascii_is_found_in_each_encoding(reconcile, encoding, end):
+    """By its letters alone, the first one looks more likely in another encoding."""
+    Group.objects.create(name="Åsa™")
+    finding = "  Straße: unknown; possible double charge, listed on lines 2, 3"
+    text = end.join(["Åsa™", "Straße", "Straße"])
+    assert reconcile(text, BY_NAME, encoding=encoding) == (3, ["1 of 2 accounted for", finding])
 
 
 def test_standard_input_is_decoded_like_a_file(paid, monkeypatch, capsys):
@@ -320,11 +333,11 @@ def test_a_long_run_of_carriage_returns_is_read(unaccounted, end, line):
     assert left == {LOST: f"unknown; possible double charge, listed on lines 1, {line}"}
 
 
-def test_a_large_export_from_a_pipe_is_not_kept_in_memory(monkeypatch, capsys):
+def test_a_large_export_is_in_memory_only_as_bytes_and_once_as_text(monkeypatch, capsys):
     content = ("key,note\n" + f"{LOST},{'x' * 2000}\n" * 5000).encode()
-    monkeypatch.setattr("django_idempotency.management.exports.files._BUFFER_BYTES", 65_536)
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(content), encoding="utf-8"))
     call_command("idempotency", "reconcile")  # This imports what the command needs.
+    import_module("charset_normalizer")
     tracemalloc.start()
     try:
         with pytest.raises(CommandError, match="Not accounted for: 1"):
@@ -333,4 +346,4 @@ def test_a_large_export_from_a_pipe_is_not_kept_in_memory(monkeypatch, capsys):
     finally:
         tracemalloc.stop()
     assert "5,000 lines" in capsys.readouterr().out
-    assert peak < len(content) / 2
+    assert peak < len(content) * 2.5
