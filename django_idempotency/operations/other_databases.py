@@ -14,7 +14,8 @@ from ..claims.claim import find_current_claim
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-from ..transactions.watching import find_written_table, watch_connections
+from ..transactions import statements
+from ..transactions.writes import watch_connections
 
 _WARNING = (
     "%s: a phase wrote to a database other than its key's. That write commits separately, so a retry can repeat it. "
@@ -32,12 +33,11 @@ class OtherDatabases(db.TransparentWrapper):
         self._alias = alias
         self._tables: set[str] = set()
 
-    def __call__(self, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
-        result = execute(sql, *others)
-        if table := find_written_table(sql):
-            claim = find_current_claim()  # A function under @once may have its own key there.
-            if claim is None or claim.store.alias == self._alias:
-                self._tables.add(table)
+    def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
+        result = execute(sql, params, many, context)
+        claim = find_current_claim()  # A function under @once may have its own key there.
+        if claim is None or claim.store.alias == self._alias:
+            self._tables |= statements.find_all_tables(statements.as_text(sql, context["connection"]))
         return result
 
     def watch(self) -> AbstractContextManager[None]:

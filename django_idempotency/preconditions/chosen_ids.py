@@ -10,6 +10,7 @@ from django.db import IntegrityError, connections, transaction
 from django.db.models import Field, Model
 
 from ..core.contexts import contextmanager
+from ..transactions.statements import find_verbs
 
 
 def find_id_fields(model: type[Model], lookup_field: str) -> list[Field[Any, Any]]:
@@ -34,7 +35,7 @@ def refuse_overwriting(model: type[Model], alias: str) -> Iterator[None]:
 
     def watch(execute: Callable[..., Any], sql: object, *args: Any) -> Any:
         result = execute(sql, *args)
-        seen.update(verb for verb in ("INSERT INTO", "UPDATE") if f"{verb} {table}" in str(sql))
+        seen.update(find_verbs(str(sql), table))
         return result
 
     with transaction.atomic(using=alias), connection.execute_wrapper(watch):

@@ -10,18 +10,19 @@ from django.db import connections
 from django.db.models import Field, Model
 
 from ..internals.django.db import TransparentWrapper
+from ..transactions.statements import Update, read_update
 
 
 class OwnUpdates(TransparentWrapper):
     """An execute wrapper that remembers each UPDATE."""
 
     def __init__(self) -> None:
-        self._statements: list[tuple[str, Any]] = []
+        self._updates: list[Update] = []
 
     def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
         result = execute(sql, params, many, context)
-        if isinstance(sql, str) and sql.startswith("UPDATE ") and isinstance(params, (list, tuple)) and not many:
-            self._statements.append((sql, params))
+        if not many and (update := read_update(sql, params)):
+            self._updates.append(update)
         return result
 
     def find_values(self, instance: Model, field: Field[Any, Any], alias: str) -> Iterator[object]:
@@ -30,9 +31,5 @@ class OwnUpdates(TransparentWrapper):
         quote = connection.ops.quote_name
         table = field.model._meta
         pk = table.pk.get_db_prep_value(instance.pk, connection)
-        for sql, params in self._statements:
-            assignments = sql.partition(" WHERE ")[0]
-            before, is_assigned, _ = assignments.partition(f" {quote(str(field.column))} = %s")
-            is_of_table = sql.startswith(f"UPDATE {quote(table.db_table)} ")
-            if is_assigned and is_of_table and pk in params[assignments.count("%s") :]:
-                yield params[before.count("%s")]
+        for update in self._updates:
+            yield from update.find_values(quote(table.db_table), quote(str(field.column)), pk)

@@ -7,25 +7,24 @@ transaction that writes to its table, and compared at the end. It is read by SQL
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any
 
 from django.apps import apps
 from django.db import DatabaseError, connections, transaction
 
 from ..internals.django import db
+from ..transactions import statements
 from ..transactions.errors import is_temporary
-from ..transactions.watching import is_write
+from ..transactions.writes import watch_connections
 from .reservations import Reservation
 
 logger = logging.getLogger("django_idempotency")
 
-_OWN_WRITE = re.compile(r"\s*(INSERT INTO|UPDATE|DELETE FROM) [`\"]?idempotency_(key|outcome_count)")
-
 
 class WatchedRow:
-    """An execute wrapper on each connection, while it is used as a context manager."""
+    """An execute wrapper on each connection, inside ``watch()``."""
 
     has_written = False
     """Whether this thread has written to any table of the project."""
@@ -34,7 +33,6 @@ class WatchedRow:
     def __init__(self, reservation: Reservation) -> None:
         self.reservation = reservation
         self._connection = connections[reservation.alias]
-        self._wrapped = connections.all()
         self._children = _find_child_tables(reservation.table)
         self._contents: dict[int, object] = {}
         """For each version, what a client may have read with it first."""
@@ -45,23 +43,18 @@ class WatchedRow:
         """The outermost block in which that version was read. Nobody sees what it writes before it ends."""
         self._is_own_statement = False
 
-    def __enter__(self) -> WatchedRow:  # noqa: PYI034 - Python 3.10 has no Self
-        for connection in self._wrapped:
-            db.wrappers_of(connection).insert(0, self)
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        for connection in self._wrapped:
-            db.wrappers_of(connection).remove(self)
+    def watch(self) -> AbstractContextManager[None]:
+        return watch_connections(self, connections)
 
     def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
         if not db.find_blocks(self._connection):
             self._noted_in = []
-        if not self._is_own_statement and is_write(sql) and not _OWN_WRITE.match(str(sql)):
+        text = statements.as_text(sql, context["connection"])
+        if not self._is_own_statement and _has_effect(text):
             self.check_write()
             self.has_written = True
             if self.compares and context["connection"] is self._connection:
-                self._before_write(str(sql))
+                self._before_write(text)
         return execute(sql, params, many, context)
 
     def check_write(self) -> None:
@@ -93,8 +86,8 @@ class WatchedRow:
         return (row[0], row[1:]) if row else (None, None)
 
     def _before_write(self, sql: str) -> None:
-        is_of_child = any(_names(table, sql) for table in self._children)
-        if not (is_of_child or _names(self.reservation.table, sql)):
+        is_of_child = any(statements.names_table(sql, table) for table in self._children)
+        if not (is_of_child or statements.names_table(sql, self.reservation.table)):
             return
         block = db.find_blocks(self._connection)[:1]
         if not block or block != self._noted_in:
@@ -134,8 +127,10 @@ class WatchedRow:
             self._is_own_statement = False
 
 
-def _names(table: str, sql: str) -> bool:
-    return bool(re.search(rf"(?<!\w){re.escape(table)}(?!\w)", sql))
+def _has_effect(sql: str) -> bool:
+    """A staged task is in a table of this package, but it may pay as well as a write may."""
+    tables = statements.find_all_tables(sql)
+    return "idempotency_staged_task" in tables or not all(map(statements.is_bookkeeping, tables))
 
 
 def _find_child_tables(table: str) -> set[str]:

@@ -1,15 +1,16 @@
-"""Tell from the text of a statement whether it writes, and to which table."""
+"""Tell from the text of a statement whether it writes, and what. In doubt, it writes."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
 from django.apps import apps
 from django.conf import settings
 from django.core.signals import setting_changed
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.dispatch import receiver
 
 _COMMENT = re.compile(r"/\*(?!M?!).*?\*/|^\s*--.*?$", re.DOTALL | re.MULTILINE)  # MariaDB runs what is in /*! */.
@@ -45,6 +46,28 @@ class Savepoint(NamedTuple):
     is_rollback: bool
 
 
+class Update(NamedTuple):
+    """An UPDATE as the ORM writes it."""
+
+    sql: str
+    params: Sequence[Any]
+
+    def find_values(self, quoted_table: str, quoted_column: str, pk: object) -> Iterator[object]:
+        """Yield the plain value that it gives to this column, if it names the primary key."""
+        assignments = self.sql.partition(" WHERE ")[0]
+        before, is_assigned, _ = assignments.partition(f" {quoted_column} = %s")
+        is_of_table = self.sql.startswith(f"UPDATE {quoted_table} ")
+        if is_assigned and is_of_table and pk in self.params[assignments.count("%s") :]:
+            yield self.params[before.count("%s")]
+
+
+def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:
+    """psycopg also takes bytes, and objects that compose a statement."""
+    if isinstance(sql, bytes):
+        return sql.decode(errors="replace")
+    return sql if isinstance(sql, str) else str(sql.as_string(connection.connection))
+
+
 def split(sql: str) -> list[str]:
     """Return the statements without their comments. A semicolon in a literal leaves parts that count as writes."""
     statements = (each.strip() for each in _COMMENT.sub(" ", sql).split(";"))
@@ -54,6 +77,25 @@ def split(sql: str) -> list[str]:
 def read_savepoint(statement: str) -> Savepoint | None:
     found = _SAVEPOINT.match(statement)
     return Savepoint(found["name"], bool(found["rollback"])) if found else None
+
+
+def read_update(sql: object, params: object) -> Update | None:
+    is_of_orm = isinstance(sql, str) and sql.startswith("UPDATE ")
+    return Update(str(sql), params) if is_of_orm and isinstance(params, (list, tuple)) else None
+
+
+def find_verbs(sql: str, quoted_table: str) -> set[str]:
+    """Return how a statement of the ORM saves to this table: by ``INSERT INTO``, by ``UPDATE``, or not at all."""
+    return {verb for verb in ("INSERT INTO", "UPDATE") if f"{verb} {quoted_table}" in sql}
+
+
+def names_table(sql: str, table: str) -> bool:
+    return bool(re.search(rf"(?<!\w){re.escape(table)}(?!\w)", sql))
+
+
+def find_all_tables(sql: str) -> set[str]:
+    """Return the tables that any of the statements in this text may write to."""
+    return {table for each in split(sql) if not read_savepoint(each) for table in find_tables(each)}
 
 
 def find_tables(statement: str) -> Iterator[str]:

@@ -7,16 +7,19 @@ databases outside the transaction, a write that bypasses Django's cursors stays 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
+from ..core.contexts import contextmanager
 from ..internals.django import db
 from . import statements
 from .on_commit import has_new_hooks
@@ -72,11 +75,7 @@ class _Log:
         self._at_savepoint: dict[str, _Changes] = {}
 
     def read(self, sql: object, rowcount: int, by_handler: bool) -> None:
-        # psycopg also takes bytes, and objects that compose a statement.
-        text = sql.decode(errors="replace") if isinstance(sql, bytes) else sql
-        if not isinstance(text, str):
-            text = text.as_string(self.connection.connection)  # type: ignore[attr-defined]
-        parts = statements.split(text)
+        parts = statements.split(statements.as_text(sql, self.connection))
         for statement in parts:
             if savepoint := statements.read_savepoint(statement):
                 self._follow(savepoint)
@@ -160,6 +159,7 @@ class Writes(db.TransparentWrapper):
 
     _is_in_handler = True
     _has_other_effect = False
+    _failed: tuple[tuple[BaseDatabaseWrapper, object], ...] = ()
 
     def __init__(self, in_transaction: Iterable[BaseDatabaseWrapper]) -> None:
         db.report_procedures()
@@ -195,6 +195,7 @@ class Writes(db.TransparentWrapper):
         except DatabaseFailure:
             if transaction := self._transactions.get(connection):
                 self.has_failed_query |= db.count_blocks(connection) == transaction.blocks
+                self._failed = (*self._failed[-_MOST_UNREAD:], (connection, sql))
             if many:  # The rows before the faulty one may stay.
                 self._unread.append((connection, sql, -1, self._is_in_handler))
             raise
@@ -272,6 +273,13 @@ class Writes(db.TransparentWrapper):
         changes = [self._log_of(each.connection).changes for each in self._find_intact()]
         return any(each.effect_table or each.incidental_tables for each in changes)
 
+    def has_tried_write(self) -> bool:
+        """Return whether the statements show a write in the transactions, even one that failed or was rolled back."""
+        self._read()
+        if any(self._log_of(connection).has_seen_write for connection in self._transactions):
+            return True
+        return any(statements.find_all_tables(statements.as_text(sql, connection)) for connection, sql in self._failed)
+
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]
 
@@ -284,6 +292,27 @@ class Writes(db.TransparentWrapper):
         unread, self._unread = self._unread, []
         for connection, sql, rowcount, by_handler in unread:
             self._log_of(connection).read(sql, rowcount, by_handler)
+
+
+@contextmanager
+def watch_writes(in_transaction: Iterable[BaseDatabaseWrapper]) -> Iterator[Writes]:
+    writes = Writes(in_transaction)
+    try:
+        yield writes
+    finally:
+        writes.stop()
+
+
+@contextmanager
+def watch_connections(wrapper: Callable[..., Any], aliases: Iterable[str]) -> Iterator[None]:
+    """Put an execute wrapper on this thread's connections, for code that must see each statement as it passes."""
+    with ExitStack() as stack:
+        for alias in aliases:
+            with suppress(ImproperlyConfigured):  # This process may lack the driver of a database it never uses.
+                wrappers = db.wrappers_of(connections[alias])
+                wrappers.insert(0, wrapper)  # An execute_wrapper() block removes the last one when it exits.
+                stack.callback(wrappers.remove, wrapper)
+        yield
 
 
 @receiver(connection_created)

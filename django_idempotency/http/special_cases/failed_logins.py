@@ -7,19 +7,18 @@ it back, and a key must not give a caller unlimited guesses.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Callable
 from copy import copy
 from functools import partial, wraps
 from typing import Any
 
-from django.db import Error as DatabaseFailure, connections
+from django.db import Error as DatabaseFailure
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
-from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
-from ...transactions.watching import is_write
+from ...transactions.writes import watch_writes
 
 logger = logging.getLogger("django_idempotency")
 
@@ -35,37 +34,21 @@ def keep_writes(receiver: Receiver) -> Receiver:
 def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> Any:
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
-    aliases = [block.connection.alias for block in claim.transactions.blocks.values()]
-    with _watch_writes(aliases) as written:
+    used = [block.connection for block in claim.transactions.blocks.values()]
+    with watch_writes(used) as writes:
         try:
             return receiver(**arguments)
         finally:  # It may count the failure and then raise, to refuse a caller who is locked out.
-            if written:
-                claim.after_end.append(partial(_call_if_undone, claim, again, aliases))
+            if writes.has_tried_write():
+                claim.after_end.append(partial(_call_if_undone, claim, again, used))
 
 
-def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], aliases: list[str]) -> None:
+def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], used: list[BaseDatabaseWrapper]) -> None:
     if not claim.has_rolled_back:
         return
-    with _watch_writes(aliases) as written:
+    with watch_writes(used) as writes:
         try:
             again()
         except Exception as error:
-            if isinstance(error, DatabaseFailure) or not written:
+            if isinstance(error, DatabaseFailure) or not writes.has_tried_write():
                 logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)
-
-
-@contextmanager
-def _watch_writes(aliases: list[str]) -> Iterator[set[str]]:
-    """Collect those of these databases that the block writes to."""
-    written: set[str] = set()
-
-    def watch(alias: str, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
-        if is_write(sql):
-            written.add(alias)
-        return execute(sql, *others)
-
-    with ExitStack() as stack:
-        for alias in aliases:
-            stack.enter_context(connections[alias].execute_wrapper(partial(watch, alias)))
-        yield written

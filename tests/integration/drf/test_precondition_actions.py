@@ -57,6 +57,16 @@ def test_an_action_without_a_tag_that_saves_nothing_keeps_the_version(model, ser
 
 
 @pytest.mark.wide
+def test_an_action_without_a_tag_raises_the_version_for_a_write_that_follows_a_comment(model, serve_model):
+    def ship_by_sql(view, order):
+        with connection.cursor() as cursor:
+            cursor.execute(f"-- Ship them all.\nUPDATE {model._meta.db_table} SET note = 'shipped'")
+
+    assert serve_model(model, ship=action_that(ship_by_sql))("post", "1/ship").status_code == 200
+    assert stored(model) == ("old", "shipped", 2)
+
+
+@pytest.mark.wide
 def test_an_action_can_require_a_tag(model, serve_model):
     send = serve_model(model, ship=action_that(precondition_required=True))
     assert send("post", "1/ship").status_code == 428

@@ -31,7 +31,6 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, operation
 from django_idempotency.outbox import stage
 from django_idempotency.testing import RetrySafety, recover_operations
-from django_idempotency.transactions.watching import find_written_table
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
@@ -239,11 +238,6 @@ def test_a_log_of_requests_in_finalize_response_is_no_late_write_because_a_repla
 
     shop.serve(Checkout.as_view({"post": "create"}))
     assert ([shop.post().status_code for _ in range(2)], count_orders(), shop.warnings) == ([201, 201], 2, [])
-
-
-@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE", "INSERT IGNORE"])
-def test_the_table_of_an_insert_is_found_also_if_it_ignores_conflicts_as_for_many_to_many(verb):
-    assert find_written_table(f'{verb} INTO "auth_user_groups" VALUES (1, 1)') == "auth_user_groups"
 
 
 def test_a_write_after_the_operation_is_logged_if_the_view_then_raises(shop):

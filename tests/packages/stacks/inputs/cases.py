@@ -1,5 +1,6 @@
 """With a unique key, views behind these packages answer and write as they do without."""
 
+from contextlib import suppress
 from datetime import timedelta
 from uuid import uuid4
 
@@ -11,7 +12,7 @@ from django.contrib.auth.models import Group, User
 from django.contrib.sessions.backends.db import SessionStore
 from django.core import checks, exceptions
 from django.core.cache import cache
-from django.db import OperationalError, connection
+from django.db import IntegrityError, OperationalError, connection, transaction
 from django.urls import path
 from django.utils import timezone
 from django_otp.plugins.otp_static.models import StaticDevice
@@ -165,6 +166,23 @@ def test_the_log_tells_of_a_failed_login_that_could_not_be_recorded_again(serve,
     status = serve({"rollback_on_exception": True}, ann, post=pay_out)().status_code
     user_login_failed.disconnect(write_row)
     assert (status, caplog.text.count("could not be recorded again.\n")) == (403, 1)
+
+
+def test_a_failed_login_is_recorded_after_the_rollback_if_its_write_has_failed_before(serve, ann):
+    def pay_out(view, request):
+        Group.objects.create(name="failure")
+        with suppress(IntegrityError):
+            authenticate(request._request, username="ann", password="wrong")
+        raise PermissionDenied
+
+    def write_row(**_):
+        with transaction.atomic():
+            Group.objects.create(name="failure")
+
+    user_login_failed.connect(write_row)
+    status = serve({"rollback_on_exception": True}, ann, post=pay_out)().status_code
+    user_login_failed.disconnect(write_row)
+    assert (status, Group.objects.count()) == (403, 1)
 
 
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
