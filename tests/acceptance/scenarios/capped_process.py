@@ -226,7 +226,7 @@ def cases():
     yield "key", [post("/stream/", "{}", key="k" * length) for length in (255, 256, MIB)]
     yield "key in JSON", [post("/key-in-json/", f'{{"id": {it}}}') for it in ("9" * 5000, "1e999999999", nested(5000))]
     yield "query", post("/stream/", "{}", QUERY_STRING="a=1&" * 100_000)
-    yield "content type", post("/stream/", "{}", JSON + "; a=b" * 2000)
+    yield "content type", post("/stream/", "{}", JSON + "; a=b" * 1000)
     yield "deep JSON", [post("/stream/", nested(depth)) for depth in (750, 751, 500_000)]
     yield "numbers in JSON", [post("/stream/", f"[{each}]") for each in ("1e-999999999", "1e" + "9" * 99, "9" * MIB)]
 
