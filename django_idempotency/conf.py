@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache, cached_property, partial
@@ -317,6 +317,9 @@ SETTINGS: dict[str, Setting] = {
     ),
 }
 
+# Migration 0002 converts the tombstones of format 1 by this setting, and a released migration must not change.
+_TOMBSTONES = Setting(None, SETTINGS["RETENTION"].validate, "Prefer a longer RETENTION.", kind=timedelta)
+
 
 def problems() -> list[tuple[str, str]]:
     """Return every fault of ``settings.IDEMPOTENCY`` as (message, hint)."""
@@ -332,6 +335,8 @@ def current() -> Settings:
     values, faults = _read(may_import=apps.ready)
     if faults:
         raise ImproperlyConfigured(" ".join(f"{message} {hint}" for message, hint in faults))
+    if "TOMBSTONES" in values:
+        return SettingsWithTombstones(values)
     return Settings(values)
 
 
@@ -343,7 +348,7 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
         return values, [("IDEMPOTENCY must be a dictionary.", f"It is a {type(configured).__name__}.")]
     faults = []
     for name, value in configured.items():
-        setting = SETTINGS.get(name)
+        setting = _TOMBSTONES if name == "TOMBSTONES" else SETTINGS.get(name)
         if setting is None:
             nearest = get_close_matches(str(name).upper(), SETTINGS, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(sorted(SETTINGS))}."
@@ -415,6 +420,19 @@ class Settings:
         if self._has_default_methods and not is_phased and policy.key is None:
             return UNSAFE_METHODS
         return frozenset(self.METHODS)
+
+
+class SettingsWithTombstones(Settings):
+    """Keeps each record for as long as its tombstone would have refused the key. A late retry is replayed."""
+
+    def __init__(self, values: dict[str, Any]) -> None:
+        self._without = Settings(values)
+        self._longer: timedelta = values["TOMBSTONES"]
+        super().__init__(values | {name: values[name] + self._longer for name in ("RETENTION", "MAX_RETENTION")})
+
+    def resolve(self, policy: IdempotencyPolicy) -> ResolvedPolicy:
+        resolved = self._without.resolve(policy)
+        return replace(resolved, retention=resolved.retention + self._longer)
 
 
 def _forget(*, setting: str, **_: object) -> None:

@@ -6,8 +6,10 @@ from datetime import timedelta
 from typing import Any
 from uuid import UUID
 
+from django.db.models import F, Max
 from django.utils import timezone
 
+from ..conf import current
 from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES
 from ..core.keys import uuid8
 from ..migrations._initial import FUNCTIONS, read_script
@@ -43,12 +45,6 @@ WHERE NOT EXISTS (SELECT 1 FROM idempotency_key AS k WHERE k.id = t.id)
 GROUP BY id
 """
 
-# Pruning would have replaced each record by a tombstone that ends later than all present ones.
-_KEEP_RECORDS = """
-UPDATE idempotency_key SET expires_at = (SELECT max(forget_at) FROM idempotency_tombstone)
-WHERE state = 'sealed' AND expires_at < (SELECT max(forget_at) FROM idempotency_tombstone WHERE forget_at > %s)
-"""
-
 
 def convert_format_1(apps: Any, connection: Any) -> None:
     keys = apps.get_model("django_idempotency", "IdempotencyKey").objects.using(connection.alias)
@@ -62,7 +58,7 @@ def convert_format_1(apps: Any, connection: Any) -> None:
             [SCHEME_OF_FORMAT_1],
         )
         rename_principals(keys)
-        _convert_tombstones(cursor)
+        _convert_tombstones(cursor, keys)
         for table in ("idempotency_outcome_count", "idempotency_oldest_in_flight"):
             cursor.execute(f'ALTER TABLE {table} RENAME COLUMN "route" TO "endpoint"')
         cursor.execute(
@@ -87,18 +83,19 @@ def _convert_layout(cursor: Any) -> None:
         cursor.execute(f"COMMENT ON TABLE {table} IS '{mark}'")
 
 
-def _convert_tombstones(cursor: Any) -> None:
-    """Keep the key of each tombstone from running again until the tombstone ends."""
+def _convert_tombstones(cursor: Any, keys: Any) -> None:
+    """Keep each key from running again for as long as format 1 would have. Without the setting, it ignored them."""
     is_partitioned = cursor.db.vendor == "postgresql"
-    now = timezone.now()
-    moment = cursor.db.ops.adapt_datetimefield_value(now)
-    if is_partitioned:
-        cursor.execute("SELECT max(forget_at) FROM idempotency_tombstone WHERE forget_at > %s", [moment])
-        if last_end := cursor.fetchone()[0]:
-            _make_partitions(cursor.db, last_end - now)
-    cursor.execute(_KEEP_RECORDS, [moment])
-    statement = _KEEP_TOMBSTONES.format(new_id=_NEW_ID[cursor.db.vendor])
-    cursor.execute(statement, [b"", SCHEME_OF_TOMBSTONES, moment, moment, moment])
+    if longer := getattr(current(), "TOMBSTONES", None):
+        now = timezone.now()
+        if is_partitioned:
+            cursor.execute("SELECT max(forget_at) FROM idempotency_tombstone")
+            last_expiry = keys.aggregate(last=Max("expires_at"))["last"] or now
+            _make_partitions(cursor.db, max(last_expiry + longer, cursor.fetchone()[0] or now) - now)
+        keys.filter(expires_at__gt=now - longer).update(expires_at=F("expires_at") + longer)
+        moment = cursor.db.ops.adapt_datetimefield_value(now)
+        statement = _KEEP_TOMBSTONES.format(new_id=_NEW_ID[cursor.db.vendor])
+        cursor.execute(statement, [b"", SCHEME_OF_TOMBSTONES, moment, moment, moment])
     cursor.execute("DROP TABLE idempotency_tombstone")
     if is_partitioned:
         cursor.execute(_MARKED_TABLES, [_TOMBSTONES_MARK])

@@ -70,7 +70,6 @@ def test_an_unknown_key_is_answered_with_the_nearest_name(configure, subtests):
         ("MAXWAIT", "Did you mean 'MAX_WAIT'?"),
         ("HEADER_NAME", "Did you mean 'HEADER'?"),
         ("DATABASE", "Did you mean 'DATABASES'?"),
-        ("TOMBSTONES", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
         ("ZZZ", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
         (5, "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
     ]
@@ -231,3 +230,9 @@ def test_a_report_that_shows_a_policy_shows_no_secret_of_its_callables():
     sign = partial(hmac.digest, b"the secret", digest="sha256")
     policy = IdempotencyPolicy(key=sign, scope=partial(str, sign), body_codec=BodyCodec(sign, sign))
     assert "the secret" not in repr([policy, current().resolve(policy)])
+
+
+def test_the_tombstones_of_format_1_lengthen_each_retention(settings):
+    settings.IDEMPOTENCY = {"TOMBSTONES": "2d"}
+    policy = IdempotencyPolicy(retention=timedelta(days=3))
+    assert current().resolve(policy).retention == timedelta(days=5)

@@ -264,13 +264,12 @@ def test_tombstones_and_operations_without_a_view_of_format_1_do_not_run_again(r
             if connection.vendor == "postgresql":
                 old.ask("execute", statement="CREATE TABLE graves PARTITION OF idempotency_tombstone DEFAULT")
             old.ask("bury", key="buried")
-        monkeypatch.delenv("SHOP_TOMBSTONES")
         with running(ROOT, database, folder) as new:
             new.ask("migrate")
             assert (new.ask("post", **case)["status"], runs(new, "buried")) == (422, 1)
             assert new.ask("run_operation", key="job", intent="job") == result
             assert new.ask("run_operation", key="job", intent="another") == "key-reused"
-            assert new.ask("days_left", key="job") == 20, "as long as the last tombstone"
+            assert new.ask("days_left", key="job") == 31
 
 
 def test_the_schema_of_a_later_version_gets_503_and_is_named_in_the_log(folder):
