@@ -33,7 +33,7 @@ class IdempotencyConfig(AppConfig):
         from .internals.django.signals import wrap_receivers
         from .internals.loggers import keep_enabled
         from .monitoring import counting  # noqa: F401
-        from .retention import coverage
+        from .storage.retention import coverage
 
         # Each django.setup() applies disable_existing_loggers, but only the first one calls ready(). Some failures,
         # such as that of an on_commit hook, are reported nowhere else than in the log.
@@ -43,7 +43,7 @@ class IdempotencyConfig(AppConfig):
         post_migrate.connect(_lazy("management.without_migrations.replace_plain_tables"), sender=self)
         post_migrate.connect(_lazy("storage.after_migrate.adapt_after_migrate"), sender=self)
         post_migrate.connect(
-            coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
+            coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.storage.retention.coverage"
         )
         pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
         wrap_receivers(user_login_failed, failed_logins.keep_writes)

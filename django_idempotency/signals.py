@@ -8,8 +8,8 @@ from uuid import UUID
 
 from django.dispatch import Signal
 
+from . import tracing
 from .core.request_outcomes import RequestOutcome
-from .monitoring import tracing
 
 logger = logging.getLogger("django_idempotency")
 

@@ -50,7 +50,7 @@ from django_idempotency.core.keys import record_id  # noqa: E402
 from django_idempotency.core.outcome_rules import RELEASED_STATUSES  # noqa: E402
 from django_idempotency.http.problems import PROBLEM_PAGE, STATUSES, problem_response  # noqa: E402
 from django_idempotency.operations import derive_key, operation  # noqa: E402
-from django_idempotency.support.display import ON_SCREEN  # noqa: E402
+from django_idempotency.recovery.support.display import ON_SCREEN  # noqa: E402
 
 _PART = re.compile(
     r"(?P<begin>^<!-- from source: (?P<call>[^\n]+) -->$).*?(?P<end>^<!-- end -->$)", re.MULTILINE | re.DOTALL

@@ -19,9 +19,9 @@ from django.utils.http import urlencode
 
 from ..conf import current
 from ..models import IdempotencyKey
+from ..recovery.support.display import ON_SCREEN, describe_gap, find_state, shorten_key
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.schema import is_missing
-from ..support.display import ON_SCREEN, describe_gap, find_state, shorten_key
 from ..transactions import sqlstates
 from ..transactions.errors import is_connection_failure, sqlstate
 
@@ -61,7 +61,7 @@ class KeyPages(_ModelAdmin):
         return self.address(key._state.db, page, key.pk)
 
     def link_repeat(self, key: Any, other: Any) -> dict[str, Any]:
-        from ..support.repeats import is_equal  # It is loaded, because it has found the repeat.
+        from ..recovery.support.repeats import is_equal  # It is loaded, because it has found the repeat.
 
         return {
             "url": self.address_of(other),

@@ -18,7 +18,7 @@ from ..operations.answers import WITHOUT_CONTENT
 from ..operations.definitions import Happened
 from ..recovery import decisions
 from ..recovery.settling import SweepOutcome, SweptClaim
-from ..support.display import ON_SCREEN
+from ..recovery.support.display import ON_SCREEN
 from .result_shapes import find_result_shape
 
 Note = Callable[[], object]

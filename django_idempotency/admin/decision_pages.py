@@ -13,7 +13,7 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
 from ..core.errors import IdempotencyError
-from ..support.display import (
+from ..recovery.support.display import (
     ROWS_STAY,
     describe_caller,
     describe_next_sweep,

@@ -7,8 +7,8 @@ from ..operations.hold_reasons import describe
 from ..outbox.staged_tasks import measure_backlog, select_unsent
 from ..recovery.decisions import Refusal, Refused, ResultRejected, find_rejection
 from ..recovery.resuming import count_resumable, resume_keys, select_keys, word_entry
-from ..support.finding import find_by_ids
-from ..support.repeats import find_repeats, may_be_double
+from ..recovery.support.finding import find_by_ids
+from ..recovery.support.repeats import find_repeats, may_be_double
 from .dashboard.pages import show_dashboard, show_store
 from .decision_forms import MANUAL_DECISIONS, SweepNow
 from .finding_pages import show_search

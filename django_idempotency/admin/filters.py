@@ -14,9 +14,9 @@ from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..core.causes import Cause
 from ..core.states import State
+from ..recovery.support.display import CAUSE_LABELS, ON_SCREEN, format_duration
 from ..storage.ages import claim_conditions, unfinished_keys
 from ..storage.causes import system_of_claim
-from ..support.display import CAUSE_LABELS, ON_SCREEN, format_duration
 from ..transactions.state import time_limit
 from .base import CLAIM_STATES, database_of, databases_of
 

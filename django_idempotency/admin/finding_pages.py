@@ -15,15 +15,15 @@ from django.utils.translation import gettext as _
 from ..conf import current
 from ..core.keys import as_id
 from ..core.scope import endpoint_name
-from ..discovery.protections import protections_of
-from ..discovery.views import views_in_use
 from ..models import OutcomeCount
 from ..monitoring.accounting import looks_derived
-from ..support import display, finding
-from ..support.pasted import read_reference
-from ..support.repeats import match_repeats
+from ..recovery.support import display, finding
+from ..recovery.support.pasted import read_reference
+from ..recovery.support.repeats import match_repeats
 from ..transactions.connecting import closed_again
 from ..transactions.state import time_limit
+from ..urls.discovery.protections import protections_of
+from ..urls.discovery.views import views_in_use
 from .base import PATIENCE, KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
 from .story import tell_decisions
 

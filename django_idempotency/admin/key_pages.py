@@ -20,9 +20,9 @@ from ..core.keys import as_id
 from ..core.states import State
 from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
+from ..recovery.support import display
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
-from ..support import display
 from .base import PATIENCE, database_of
 from .contents import response_of
 from .decision_pages import DecisionPages

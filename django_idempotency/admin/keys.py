@@ -27,9 +27,9 @@ from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..core.causes import Cause
 from ..models import IdempotencyKey
+from ..recovery.support import display
 from ..storage.ages import with_ages
 from ..storage.causes import cause_of_claim, system_of_claim
-from ..support import display
 from ..transactions.errors import error_class
 from ..transactions.state import time_limit
 from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_state

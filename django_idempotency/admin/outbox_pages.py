@@ -7,10 +7,10 @@ from django.db.models import F
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
+from ..recovery.support.display import format_duration
 from ..storage.ages import span
 from ..storage.base import first_never
 from ..storage.dialects import Now
-from ..support.display import format_duration
 from ..transactions.state import time_limit
 from .base import KeyPages, database_of
 

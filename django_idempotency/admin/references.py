@@ -21,9 +21,9 @@ from django.urls import reverse
 from ..core.progress import StepKind
 from ..core.scope import endpoint_of
 from ..operations.definitions import registry
+from ..recovery.support.display import describe_request
 from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing
-from ..support.display import describe_request
 from .base import is_same_caller
 from .contents import response_of, steps_of
 

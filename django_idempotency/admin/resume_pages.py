@@ -18,8 +18,8 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 
 from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
+from ..recovery.support.display import CAUSE_LABELS
 from ..storage.ages import is_stale
-from ..support.display import CAUSE_LABELS
 from ..transactions.state import time_limit
 from .base import URL_PREFIX, KeyPages
 from .filters import lists_sealed

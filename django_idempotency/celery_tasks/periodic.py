@@ -16,9 +16,9 @@ from ..conf import current
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_celery import find_time_limit, note_shutdown, sweep_in_task
-from ..retention import coverage, pruning
 from ..schedules import SOFT_SHARE
 from ..storage import store_for
+from ..storage.retention import coverage, pruning
 from ..storage.schema import advise_if_missing
 from ..transactions.connecting import closed_again, drop_if_broken
 

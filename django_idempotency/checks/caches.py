@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from django.apps import apps
 from django.core.checks import CheckMessage
 
+from ..check_ids import build_message
 from ..internals.query_caches import is_cached_by_cachalot, is_cached_by_cacheops
-from .ids import build_message
 
 _CACHES = {
     "cacheops": (is_cached_by_cacheops, "Add 'django_idempotency.*': None to CACHEOPS."),

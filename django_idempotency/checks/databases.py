@@ -11,23 +11,23 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.migrations.loader import MigrationLoader
 
+from ..check_ids import build_message, short_id
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.wording import advise_to_migrate, in_words, spell_duration
 from ..http.special_cases.forms import polls_on_double_click
 from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
-from ..retention.intervals import alarming_reach, needed_reach
-from ..retention.partitions import read_reach
 from ..storage import inspection
 from ..storage.layouts import is_flat
 from ..storage.mariadb import find_tables_without_transactions, refusal, write_nothing
+from ..storage.retention.intervals import alarming_reach, needed_reach
+from ..storage.retention.partitions import read_reach
 from ..storage.schema import is_missing
 from ..transactions import sqlstates
 from ..transactions.errors import error_class, sqlstate
 from ..transactions.state import time_limit
 from .grouping import name_some
 from .health import check_health
-from .ids import build_message, short_id
 from .layouts import check_citus, report_other_layout
 from .occasions import Occasion, find_occasion, is_migrating
 from .policies import Policies, alias_of, check_isolation

@@ -8,14 +8,14 @@ from django.core.checks import CheckMessage
 from django.db import connections
 from django.db.models import QuerySet
 
+from ..check_ids import build_message
 from ..conf import current
 from ..core.states import State
 from ..models import IdempotencyKey
-from ..retention.chunks import split
 from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
+from ..storage.retention.chunks import split
 from .encryption_ids import needed_by_records, needed_by_staged_tasks
-from .ids import build_message
 
 # No index has the encryption key, and monitoring asks every minute. A key that one record in a thousand needs is in a
 # sample of this size with a probability of 99%.

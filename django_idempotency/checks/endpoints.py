@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from django.core.checks import CheckMessage
 
+from ..check_ids import build_message
 from ..conf import current
-from ..discovery.endpoints import find_endpoints
-from ..discovery.views import ViewInUse
-from .ids import build_message
+from ..urls.discovery.endpoints import find_endpoints
+from ..urls.discovery.views import ViewInUse
 
 
 def check_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:

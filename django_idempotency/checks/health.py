@@ -14,6 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, F, Max, Min, Q
 from django.db.models.lookups import GreaterThan
 
+from ..check_ids import build_message, short_id
 from ..conf import current
 from ..core.states import State
 from ..core.wording import in_words, number_of
@@ -22,13 +23,12 @@ from ..monitoring import history
 from ..operations.checks import check_unanswered_calls
 from ..operations.discovery import load_operations
 from ..outbox.checks import check_unsent_tasks
-from ..retention.partitions import list_partitions
-from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
 from ..storage.ages import needs_review, span, stale_for, unfinished_keys
 from ..storage.dialects import Now
+from ..storage.retention.partitions import list_partitions
+from ..storage.retention.removal import trusted_now
 from .encryption import check_encryption_keys
-from .ids import build_message, short_id
 from .occasions import Occasion, find_occasion
 
 HEALTH = {

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from django.core.checks import CheckMessage
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..check_ids import build_message
 from ..core.wording import advise_to_migrate
 from ..storage import citus
 from ..storage.layouts import is_flat
-from .ids import build_message
 from .occasions import is_migrating
 
 

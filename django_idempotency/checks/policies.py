@@ -7,15 +7,15 @@ from collections.abc import Iterator, Sequence
 from django.core.checks import CheckMessage
 from django.db import DEFAULT_DB_ALIAS, router
 
+from ..check_ids import build_message
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..discovery.protections import resolve_policy
-from ..discovery.views import Protection
 from ..models import IdempotencyKey
 from ..scopes import written_to
+from ..urls.discovery.protections import resolve_policy
+from ..urls.discovery.views import Protection
 from .grouping import name_some
-from .ids import build_message
 
 Policies = Sequence[tuple[str, ResolvedPolicy]]
 

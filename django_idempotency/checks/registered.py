@@ -8,16 +8,16 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 
+from ..check_ids import build_message, short_id
 from ..conf import current, problems
-from ..discovery.protections import drf_inspection, protections_of
-from ..discovery.views import views_in_use
+from ..urls.discovery.protections import drf_inspection, protections_of
+from ..urls.discovery.views import views_in_use
 from . import settings, views
 from .caches import check_query_caches
 from .databases import check_database
 from .endpoints import check_endpoints
 from .grouping import MessageGroup, group_by_cause
 from .health import HEALTH, adjust_level
-from .ids import build_message, short_id
 from .policies import resolve_policies
 
 _HIDE_OTHERS = ("E030", "W031", "E032", "E033", "E035")

@@ -16,16 +16,16 @@ from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.models import Model
 from django.utils.module_loading import import_string
 
+from ..check_ids import build_message
 from ..conf import current, problems
 from ..core.policy import IdempotencyPolicy
-from ..discovery.protections import drf_inspection
-from ..discovery.views import views_in_use
 from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
+from ..urls.discovery.protections import drf_inspection
+from ..urls.discovery.views import views_in_use
 from .grouping import name_some
-from .ids import build_message
 from .policies import Policies, alias_of, check_isolation
 
 

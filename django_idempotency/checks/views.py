@@ -12,15 +12,15 @@ from django.core.checks import CheckMessage
 from django.db import router
 from django.utils.module_loading import import_string
 
+from ..check_ids import build_message
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..discovery.plain import has_misplaced_dispatch
-from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
-from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
-from .ids import build_message
+from ..urls.discovery.plain import has_misplaced_dispatch
+from ..urls.discovery.protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
+from ..urls.discovery.views import Protection, ViewInUse
 from .policies import alias_of
 from .settings import check_listed, follows_key
 

@@ -35,10 +35,10 @@ from ..internals.django import db
 from ..internals.django.db import within_test_case
 from ..internals.generators import close_generators
 from ..models import IdempotencyKey
-from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.dialects import Now
+from ..storage.retention import coverage
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import (

@@ -36,10 +36,10 @@ from ..core.scope import endpoint_of
 from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
-from ..retention import coverage
 from ..storage import store_for
 from ..storage.dialects import Now
 from ..storage.encryption import CannotDecrypt
+from ..storage.retention import coverage
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
 from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections

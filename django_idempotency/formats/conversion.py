@@ -13,8 +13,8 @@ from ..conf import current
 from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES
 from ..core.keys import uuid8
 from ..migrations._initial import FUNCTIONS, read_script
-from ..retention import partitions
-from ..retention.intervals import find_missing
+from ..storage.retention import partitions
+from ..storage.retention.intervals import find_missing
 from .principals import rename_principals
 
 _SEALED_MARK = "django_idempotency: leaf of sealed keys"

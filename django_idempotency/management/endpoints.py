@@ -14,12 +14,12 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from ..check_ids import short_id
 from ..checks.grouping import MessageGroup
-from ..checks.ids import short_id
 from ..checks.registered import find_view_faults
 from ..conf import current
 from ..core.wording import number_of, spell_duration
-from ..discovery.endpoints import Endpoint, find_endpoints
+from ..urls.discovery.endpoints import Endpoint, find_endpoints
 from .reports import NEEDS_ATTENTION, Options, Output
 
 

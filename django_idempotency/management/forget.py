@@ -18,9 +18,9 @@ from django.db.models import Q
 
 from ..core.scope import escape_principal
 from ..core.wording import number_of
-from ..retention import chunks, forgetting
 from ..storage.ages import claims_in_flight
 from ..storage.callers import of_scope
+from ..storage.retention import chunks, forgetting
 from . import reports
 from .reports import Options, Output
 

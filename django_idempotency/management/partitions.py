@@ -14,8 +14,8 @@ from typing import Any
 
 from django.db import connections
 
-from ..retention import coverage
 from ..storage import store_for
+from ..storage.retention import coverage
 from . import reports
 from .reports import Options, Output, format_utc
 

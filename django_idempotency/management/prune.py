@@ -15,7 +15,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from ..core.wording import number_of
-from ..retention.pruning import AnotherPruner, PruneOutcome, PruneResult, prune
+from ..storage.retention.pruning import AnotherPruner, PruneOutcome, PruneResult, prune
 from . import reports
 from .reports import Options, Output, format_utc
 

@@ -19,9 +19,9 @@ from ..core.states import ClaimVersion, IdempotencyMode, State
 from ..core.wording import visible
 from ..operations.answers import is_of_function
 from ..recovery.decisions import Refusal, Refused, release_by_person
-from ..support import finding
-from ..support.display import ROWS_STAY, describe_lease, explain_refusal, find_state
-from ..support.pasted import parse_typed_key
+from ..recovery.support import finding
+from ..recovery.support.display import ROWS_STAY, describe_lease, explain_refusal, find_state
+from ..recovery.support.pasted import parse_typed_key
 from . import reports
 from .reports import Options, Output
 from .show import ShowReport

@@ -17,7 +17,7 @@ from django.db import Error as DatabaseFailure, connections
 from django.utils import translation
 
 from ..conf import current
-from ..retention.intervals import Interval
+from ..storage.retention.intervals import Interval
 from ..storage.schema import is_missing
 from ..transactions import sqlstates
 from ..transactions.connecting import closed_again, drop_if_broken

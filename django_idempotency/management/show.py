@@ -23,13 +23,13 @@ from ..core.states import State
 from ..core.wording import visible
 from ..models import IdempotencyKey
 from ..monitoring.accounting import looks_derived
+from ..recovery.support import display, finding
+from ..recovery.support.pasted import read_reference
+from ..recovery.support.repeats import Repeats, find_repeats, is_equal, match_repeats, may_be_double
 from ..storage.ages import claims_by_id
 from ..storage.causes import cause_of_claim
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
-from ..support import display, finding
-from ..support.pasted import read_reference
-from ..support.repeats import Repeats, find_repeats, is_equal, match_repeats, may_be_double
 from . import reports
 from .reports import Options, Output
 

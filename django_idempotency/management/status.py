@@ -20,8 +20,8 @@ from django.core.checks import CheckMessage
 from django.core.management.base import CommandError
 from django.db import connections
 
+from ..check_ids import short_id
 from ..checks.health import name_remedy
-from ..checks.ids import short_id
 from ..checks.registered import find_health_faults
 from ..conf import current
 from ..core.wording import visible
@@ -30,8 +30,8 @@ from ..monitoring.broken_clients import Sign, find_signs
 from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
 from ..monitoring.incident import UnfinishedGroup, group_unfinished
 from ..monitoring.trend import PERIOD, Trend, find_trend
-from ..support.display import format_duration
-from ..support.incident_texts import (
+from ..recovery.support.display import format_duration
+from ..recovery.support.incident_texts import (
     count_waiting,
     describe_group,
     describe_trend,

@@ -16,10 +16,10 @@ from django.db.models.functions import Lag
 from django.utils.translation import gettext as _
 
 from ..core.scope import WITHOUT_KEY
-from ..discovery.endpoints import find_webhook_endpoints
-from ..retention.chunks import latest
 from ..storage.ages import span
 from ..storage.dialects import Now
+from ..storage.retention.chunks import latest
+from ..urls.discovery.endpoints import find_webhook_endpoints
 from .history import endpoint_of_scope
 
 REPEAT_SECONDS = 10

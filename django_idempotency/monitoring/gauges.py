@@ -11,9 +11,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Q
 
 from ..outbox.staged_tasks import measure_backlog
-from ..retention import partitions
 from ..storage import store_for
 from ..storage.ages import claim_state, is_stale, needs_review, unfinished_keys
+from ..storage.retention import partitions
 from ..transactions.state import time_limit
 from .history import age_of_oldest, endpoint_of_scope
 

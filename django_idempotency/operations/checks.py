@@ -11,7 +11,7 @@ from uuid import UUID
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 
-from ..checks.ids import build_message
+from ..check_ids import build_message
 from ..conf import current, problems
 from ..core.progress import Progress
 from ..core.wording import in_words, number_of, spell_duration

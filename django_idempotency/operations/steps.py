@@ -22,7 +22,7 @@ from ..core.progress import Progress, Step, StepKind
 from ..core.states import RecordedResponse
 from ..core.values.codec import as_stored
 from ..core.wording import spell_duration
-from ..monitoring.tracing import trace_step
+from ..tracing import trace_step
 from .answers import (
     Answer,
     Declined,

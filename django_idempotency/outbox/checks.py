@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from django.core.checks import CheckMessage
 
-from ..checks.ids import build_message
+from ..check_ids import build_message
 from ..core.wording import in_words, number_of
 from .resending import count_overdue
 from .staged_tasks import is_readable, measure_backlog

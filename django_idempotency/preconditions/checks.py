@@ -9,9 +9,9 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import FieldDoesNotExist
 from django.db.models import AutoField
 
-from ..checks.ids import build_message
-from ..discovery.drf import find_models, is_api_view, read_attribute
-from ..discovery.views import ViewInUse, find_handlers
+from ..check_ids import build_message
+from ..urls.discovery.drf import find_models, is_api_view, read_attribute
+from ..urls.discovery.views import ViewInUse, find_handlers
 from .chosen_ids import find_id_fields
 from .mixin import PreconditionMixin
 

@@ -1,4 +1,7 @@
-"""What becomes of a claim whose worker is gone: a sweeper finds out, or a person decides."""
+"""What becomes of a claim whose worker is gone: a sweeper finds out, or a person decides.
+
+``support/`` finds records for that person, and describes them.
+"""
 
 from typing import TYPE_CHECKING
 

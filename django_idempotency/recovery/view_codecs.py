@@ -6,8 +6,8 @@ from urllib.parse import unquote
 
 from ..core.policy import BodyCodec
 from ..core.scope import endpoint_of
-from ..discovery.protections import protections_of
-from ..discovery.views import views_in_use
+from ..urls.discovery.protections import protections_of
+from ..urls.discovery.views import views_in_use
 
 
 def find_view_codec(scope: str) -> BodyCodec | None:

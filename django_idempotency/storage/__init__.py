@@ -1,6 +1,6 @@
 """The store of the keys: the SQL that claims, seals and releases a record on each database.
 
-Other folders know its table too. Several query it through the model, and ``retention/`` manages its partitions.
+``retention/`` manages the partitions of its table. Several other folders query that table through the model.
 """
 
 from __future__ import annotations

@@ -12,14 +12,14 @@ from django.urls import ResolverMatch
 
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_name
-from ..discovery.endpoints import Endpoint, find_endpoints
-from ..discovery.views import Omission, inspect_view
 from ..http.layers import dotted_path, own_attribute
 from ..http.requests import find_key_header
 from ..internals.django.urls import Pattern
 from ..internals.proxies import ViewProxy
 from ..notices import warn_once
 from ..transactions.on_commit import report_after_commits
+from .discovery.endpoints import Endpoint, find_endpoints
+from .discovery.views import Omission, inspect_view
 
 _WAY_OUT = "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in exclude."
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from django.views import View
 
-from ..discovery.views import ViewInUse, find_handlers
 from ..http.layers import dotted_path
+from .discovery.views import ViewInUse, find_handlers
 
 _LOGINS = (
     "allauth.account.views.",

@@ -11,9 +11,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.urls import URLPattern, URLResolver
 
 from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
-from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import layers_of
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
+from .discovery.views import Omission, inspect_view, omission_of
 from .left_out import KeyWatcher
 from .logins import is_login
 from .strict import find_left_out, refuse_left_out

@@ -7,9 +7,9 @@ from collections.abc import Collection, Sequence
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..discovery.endpoints import find_endpoints
-from ..discovery.views import views_of
 from ..internals.django.urls import Pattern
+from .discovery.endpoints import find_endpoints
+from .discovery.views import views_of
 
 
 def find_left_out(patterns: Sequence[Pattern], app_name: str | None = None) -> dict[str, str]:

@@ -15,16 +15,6 @@ from rest_framework.viewsets import ViewSetMixin
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..discovery.decorators import has_unknown_decorator
-from ..discovery.endpoints import READ_ONLY
-from ..discovery.protections import protections_of
-from ..discovery.views import (
-    ViewInUse,
-    find_handlers,
-    find_unsafe_methods,
-    inspect_view,
-    reached_classes,
-)
 from ..drf import IdempotencyMixin
 from ..drf.schema import inherit_extension
 from ..http import idempotent_view
@@ -34,6 +24,16 @@ from ..http.validation import find_inherited, is_ninja_operation, mentions, vali
 from ..internals.django.db_requests import has_opted_out
 from ..internals.django.decorators import view_inside, with_view_inside
 from ..internals.tracers import is_tracer, strip_tracers, trace_like
+from .discovery.decorators import has_unknown_decorator
+from .discovery.endpoints import READ_ONLY
+from .discovery.protections import protections_of
+from .discovery.views import (
+    ViewInUse,
+    find_handlers,
+    find_unsafe_methods,
+    inspect_view,
+    reached_classes,
+)
 
 _SKIPS_DECORATOR = "A replay would skip one of its decorators, which may check access."
 

@@ -15,7 +15,7 @@ from tests.support.sites import small_project
 pytestmark = pytest.mark.wide
 
 PACKAGE = "django_idempotency"
-FOLDERS = ("celery_tasks", "operations", "outbox", "preconditions", "stripe", "support")
+FOLDERS = ("celery_tasks", "operations", "outbox", "preconditions", "recovery", "stripe")
 MODULES = ("functions.py", "outbound.py")
 
 

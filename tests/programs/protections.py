@@ -168,8 +168,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "wait for the standby": (Edit("storage/standbys.py", "    if doubt:", "    if False:"),),
     "leaving a former primary": (Edit("transactions/connecting.py", 'if "on" in map(', 'if "never" in map('),),
     "expiry test of pruning": (
-        Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
-        Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
+        Edit("storage/retention/rules.py", "if age >= MARGIN:", "if True:"),
+        Edit("storage/retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
     ),
     "lease in a sweeper's take": (
         Edit(

@@ -11,7 +11,7 @@ import pytest
 from django_idempotency.admin.dashboard.figures import CHART, PARTITIONS, draw_bars, find_place, round_up
 from django_idempotency.admin.dashboard.series import DEFAULT, RANGES, build_series
 from django_idempotency.core.request_outcomes import RequestOutcome
-from django_idempotency.retention.intervals import Interval
+from django_idempotency.storage.retention.intervals import Interval
 
 DAY = timedelta(days=1)
 NOW = datetime(2026, 11, 30, 13, 17, tzinfo=timezone.utc)

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import example, given, strategies as st
 
-from django_idempotency.retention.intervals import (
+from django_idempotency.storage.retention.intervals import (
     Interval,
     alarming_reach,
     find_missing,

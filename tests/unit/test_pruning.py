@@ -8,8 +8,8 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from hypothesis import given, strategies as st
 
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.rules import MARGIN, Attachment, Partition, PartitionAction, plan_actions
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.rules import MARGIN, Attachment, Partition, PartitionAction, plan_actions
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=timezone.utc)
 HOUR = timedelta(hours=1)

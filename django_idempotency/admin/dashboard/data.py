@@ -12,18 +12,18 @@ from django.db import Error as DatabaseFailure, connections
 from django.db.models import F, Max, Sum
 from django.db.models.functions import Coalesce
 
-from ...checks.ids import short_id
+from ...check_ids import short_id
 from ...checks.registered import find_health_faults
 from ...conf import current
 from ...core.states import State
 from ...models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ...monitoring.history import as_stored, endpoint_of_scope, reading_counts
-from ...retention.partitions import list_partitions
-from ...retention.removal import trusted_now
-from ...retention.rules import PlannedAction, plan_actions
 from ...storage import store_for
 from ...storage.ages import needs_review, unfinished_keys, with_ages
 from ...storage.dialects import Interval, Size
+from ...storage.retention.partitions import list_partitions
+from ...storage.retention.removal import trusted_now
+from ...storage.retention.rules import PlannedAction, plan_actions
 from ...transactions import sqlstates
 from ...transactions.state import time_limit
 from .series import ANSWERED, Range, Series, build_series

@@ -22,9 +22,9 @@ from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
 from ...monitoring.gauges import ClaimsInFlight
-from ...retention.intervals import Interval
-from ...retention.rules import MARGIN, Attachment, Partition, PartitionAction, PlannedAction
-from ...support.display import format_duration, format_time
+from ...recovery.support.display import format_duration, format_time
+from ...storage.retention.intervals import Interval
+from ...storage.retention.rules import MARGIN, Attachment, Partition, PartitionAction, PlannedAction
 from .series import Series
 
 CHART = 240, 60

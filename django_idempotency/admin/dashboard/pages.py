@@ -22,8 +22,8 @@ from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...monitoring.incident import UnfinishedGroup, group_unfinished
 from ...monitoring.trend import find_trend
-from ...support.display import CAUSE_LABELS, ON_SCREEN, describe_caller, describe_request, format_duration
-from ...support.incident_texts import (
+from ...recovery.support.display import CAUSE_LABELS, ON_SCREEN, describe_caller, describe_request, format_duration
+from ...recovery.support.incident_texts import (
     count_waiting,
     describe_group,
     describe_trend,

@@ -12,9 +12,9 @@ from ...core.errors import InvalidSignature
 from ...core.policy import IdempotencyPolicy
 from ...core.request_outcomes import RequestOutcome
 from ...core.scope import endpoint_name
-from ...discovery.views import inspect_view, omission_of
 from ...http.layers import dotted_path
 from ...http.responses import REPLAYED
+from ...urls.discovery.views import inspect_view, omission_of
 from ...urls.logins import is_login
 from .findings import Result
 

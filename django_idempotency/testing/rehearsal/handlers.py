@@ -10,9 +10,9 @@ from django.conf import settings
 from django.urls import ResolverMatch, get_resolver
 
 from ...core.scope import endpoint_name
-from ...discovery.endpoints import find_endpoints
-from ...discovery.views import ViewInUse, inspect_view, views_of
 from ...http.layers import own_attribute
+from ...urls.discovery.endpoints import find_endpoints
+from ...urls.discovery.views import ViewInUse, inspect_view, views_of
 from .findings import add_handlers
 
 

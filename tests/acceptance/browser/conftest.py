@@ -16,9 +16,9 @@ from django.utils import timezone
 
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import OldestInFlight, OutcomeCount
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.partitions import create_partitions, list_partitions
 from django_idempotency.storage.base import NEVER
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.partitions import create_partitions, list_partitions
 from tests.support.databases.commits import delete_everything
 from tests.support.databases.records import claim, held, seal_many, stale
 from tests.support.processes.browser import Browser, browsing

@@ -6,7 +6,7 @@ import pytest
 from django.db import connections
 
 from django_idempotency.core.states import Verdict
-from django_idempotency.retention.partitions import read_intervals
+from django_idempotency.storage.retention.partitions import read_intervals
 from tests.support.databases import claim_paths
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.timing.crowds import Crowd

@@ -18,8 +18,8 @@ from django_idempotency.core.errors import StoreUnavailable, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import operation
-from django_idempotency.retention import coverage
 from django_idempotency.storage import store_for
+from django_idempotency.storage.retention import coverage
 from django_idempotency.transactions import connecting
 from django_idempotency.transactions.connecting import background_connection, own_connection
 from django_idempotency.transactions.state import transaction_on

@@ -10,8 +10,8 @@ import pytest
 from django.db import DatabaseError, connections, transaction
 
 from django_idempotency.core.states import Sealing, Verdict
-from django_idempotency.retention import partitions, removal
-from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
+from django_idempotency.storage.retention import partitions, removal
+from django_idempotency.storage.retention.pruning import AnotherPruner, PruneOutcome, prune
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.partitions import (
     expire_in,

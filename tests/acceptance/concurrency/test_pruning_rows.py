@@ -8,8 +8,8 @@ import pytest
 
 from django_idempotency.core.states import Verdict
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import pruning
-from django_idempotency.retention.rules import MARGIN
+from django_idempotency.storage.retention import pruning
+from django_idempotency.storage.retention.rules import MARGIN
 from tests.support.databases.keys import Keys, new_claim, rival_of
 from tests.support.databases.laboratory import LaboratoryFile, empty
 from tests.support.processes import pruners

@@ -19,8 +19,8 @@ from django.urls import path
 
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import coverage
 from django_idempotency.routers import KeyRouter
+from django_idempotency.storage.retention import coverage
 from example_project.demo.postgres import (
     FAST_SETTINGS,
     SETTINGS,

@@ -21,9 +21,9 @@ from django.db import Error, connection
 from django.db.models import Count
 
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import coverage
-from django_idempotency.retention.partitions import list_partitions
-from django_idempotency.retention.rules import Attachment
+from django_idempotency.storage.retention import coverage
+from django_idempotency.storage.retention.partitions import list_partitions
+from django_idempotency.storage.retention.rules import Attachment
 from django_idempotency.transactions.connecting import own_connection
 from example_project.demo.client import Request
 from example_project.demo.processor import Fault, Planned

@@ -23,7 +23,7 @@ from django_idempotency.core.errors import InProgress
 from django_idempotency.drf import idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
-from django_idempotency.retention import coverage
+from django_idempotency.storage.retention import coverage
 from example_project.payments.models import Transfer
 from tests.support.sites.opting_out import opt_out_by_wrapper
 

@@ -21,8 +21,8 @@ from django_idempotency.claims.claim import Claim
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import coverage
 from django_idempotency.storage import postgres
+from django_idempotency.storage.retention import coverage
 from example_project.payments.models import Transfer
 from tests.support.databases import claim_paths
 from tests.support.timing.crowds import Crowd

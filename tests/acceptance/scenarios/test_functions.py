@@ -38,8 +38,8 @@ from django_idempotency.core.errors import (
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotStorable, operation
-from django_idempotency.retention import coverage, partitions
 from django_idempotency.storage.contents import write_response
+from django_idempotency.storage.retention import coverage, partitions
 from django_idempotency.transactions.request import RequestTransactions
 from example_project.payments.models import Transfer
 from tests.support.databases.records import stored_response

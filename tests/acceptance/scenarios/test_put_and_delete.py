@@ -14,10 +14,10 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_header
 from django_idempotency.urls import protect
+from django_idempotency.urls.discovery.endpoints import find_endpoints
 
 from .shared_checks import OTHER
 from .site import KEY, Handling, assert_replays, effect, problem, records, rows

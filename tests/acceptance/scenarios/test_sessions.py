@@ -23,7 +23,7 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import Held, InProgress, StoreUnavailable
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import coverage
+from django_idempotency.storage.retention import coverage
 from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.lock_timeouts import count_lock_timeouts
 

@@ -21,9 +21,9 @@ from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey, OldestInFlight, OutcomeCount
 from django_idempotency.monitoring import history
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.rules import Attachment, Partition, plan_actions
 from django_idempotency.storage.base import NEVER
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.rules import Attachment, Partition, plan_actions
 from tests.integration.management.helpers import command
 from tests.support.databases.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
 

@@ -18,8 +18,8 @@ from django.utils.decorators import method_decorator
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
 from django_idempotency.checks.views import check_shared_names
-from django_idempotency.discovery.protections import protections_of
-from django_idempotency.discovery.views import views_in_use
+from django_idempotency.urls.discovery.protections import protections_of
+from django_idempotency.urls.discovery.views import views_in_use
 
 pytestmark = pytest.mark.wide
 

@@ -12,9 +12,9 @@ from django.utils import timezone
 
 from django_idempotency.admin import key_pages
 from django_idempotency.core.fingerprint import SCHEME_OF_TOMBSTONES
-from django_idempotency.discovery.endpoints import find_webhook_endpoints
 from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
+from django_idempotency.urls.discovery.endpoints import find_webhook_endpoints
 from tests.support.databases.records import held
 
 from .search_helpers import LIST, VIEW, answered, find, page_of, text

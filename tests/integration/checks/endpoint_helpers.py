@@ -5,7 +5,7 @@ from io import StringIO
 from django.core.management import call_command
 from django.core.management.base import CommandError
 
-from django_idempotency.discovery.endpoints import find_endpoints
+from django_idempotency.urls.discovery.endpoints import find_endpoints
 
 
 def listed(*, protected):

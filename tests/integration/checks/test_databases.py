@@ -20,8 +20,8 @@ from django_idempotency.checks.registered import check_databases, find_health_fa
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_form
 from django_idempotency.monitoring import history
-from django_idempotency.retention import coverage, partitions
-from django_idempotency.retention.intervals import find_missing, reach_of
+from django_idempotency.storage.retention import coverage, partitions
+from django_idempotency.storage.retention.intervals import find_missing, reach_of
 from tests.support.processes.inside_command import run_inside
 
 from .helpers import LEASED, RouteTo, by_header, ids, plain_view, text

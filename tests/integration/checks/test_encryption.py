@@ -8,8 +8,8 @@ from django.core.management import CommandError, call_command
 from django.core.management.base import SystemCheckError
 from django.utils.timezone import now
 
+from django_idempotency.check_ids import short_id
 from django_idempotency.checks import encryption
-from django_idempotency.checks.ids import short_id
 from django_idempotency.checks.registered import check_databases
 from django_idempotency.core.encryption_keys import EncryptionKey
 from django_idempotency.core.errors import OutcomeUnknown

@@ -27,10 +27,10 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome, load_operations
-from django_idempotency.retention.partitions import create_partitions, list_partitions
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
 from django_idempotency.storage.inspection import Upkeep
+from django_idempotency.storage.retention.partitions import create_partitions, list_partitions
 from tests.support.databases.keys import Keys, new_claim
 from tests.support.databases.partitions import DAY, past, today
 from tests.support.payments.outside import held, lapse, takes_keys, takes_no_keys

@@ -3,7 +3,7 @@
 import pytest
 from django.contrib.auth.models import Group
 
-from django_idempotency.checks.ids import short_id
+from django_idempotency.check_ids import short_id
 from django_idempotency.checks.registered import check_settings, check_views
 from django_idempotency.drf import PreconditionMixin
 from tests.support.repository.recipes import run_recipe

@@ -22,8 +22,8 @@ from django_idempotency.conf import current
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
-from django_idempotency.retention import coverage
 from django_idempotency.storage.postgres import PostgresStore
+from django_idempotency.storage.retention import coverage
 from django_idempotency.transactions.atomic_requests import AtomicRequests
 from django_idempotency.transactions.connecting import background_connection, repeat_if_broken
 from tests.support.databases.backends import on_mariadb, on_sqlite

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from django_idempotency.discovery.endpoints import find_endpoints
+from django_idempotency.urls.discovery.endpoints import find_endpoints
 from example_project.demo.provider import make_signed_headers
 from example_project.payments import gateway, processor
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory, OrderFactory

@@ -11,9 +11,9 @@ import pytest
 from django.core.management import call_command
 from django.core.management.base import CommandError
 
-from django_idempotency.retention import coverage
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.partitions import read_intervals
+from django_idempotency.storage.retention import coverage
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.partitions import read_intervals
 from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.laboratory import LaboratoryFile
 

@@ -11,7 +11,7 @@ from django.core.management import call_command
 from django.core.management.base import CommandError
 
 from django_idempotency.management import prune as command
-from django_idempotency.retention import removal
+from django_idempotency.storage.retention import removal
 from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.keys import Keys, new_claim
 from tests.support.databases.laboratory import LaboratoryFile, empty

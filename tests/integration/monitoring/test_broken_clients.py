@@ -23,7 +23,7 @@ from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import broken_clients
 from django_idempotency.monitoring.history import add_counts, last_sweep, totals
-from django_idempotency.retention import chunks
+from django_idempotency.storage.retention import chunks
 from tests.support.databases.backends import on_both_stores
 from tests.support.databases.keys import new_claim
 

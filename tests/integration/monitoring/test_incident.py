@@ -15,10 +15,10 @@ from django_idempotency.monitoring.incident import group_unfinished
 from django_idempotency.monitoring.trend import Trend, find_trend
 from django_idempotency.operations import NotExecuted
 from django_idempotency.operations.derivation import derive_key
+from django_idempotency.recovery.support import finding
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.signals import RequestOutcome
 from django_idempotency.storage.base import NEVER
-from django_idempotency.support import finding
 from tests.integration.management.helpers import command
 from tests.support.databases import records
 from tests.support.payments import outside

@@ -13,7 +13,7 @@ from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, NotStorable
 from django_idempotency.recovery.decisions import sweep_by_person
-from django_idempotency.support.display import describe_steps
+from django_idempotency.recovery.support.display import describe_steps
 
 from .helpers import held_because
 

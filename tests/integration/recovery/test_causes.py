@@ -15,9 +15,9 @@ from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import MayNotSendAgain, NotExecuted, Unknown
 from django_idempotency.outbound import send_request
+from django_idempotency.recovery.support.display import CAUSE_LABELS
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.ages import unfinished_keys
-from django_idempotency.support.display import CAUSE_LABELS
 
 from .cause_helpers import fail_to_pay, groups
 

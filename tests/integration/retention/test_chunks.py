@@ -4,8 +4,8 @@ import pytest
 from django.db import connection
 
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.retention import chunks
 from django_idempotency.storage import store_for
+from django_idempotency.storage.retention import chunks
 from tests.support.databases.records import seal_many
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]

@@ -22,9 +22,9 @@ from django_idempotency.core.errors import KeyReused, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.states import Verdict
-from django_idempotency.retention import coverage, partitions
-from django_idempotency.retention.coverage import is_covered, make_ahead, make_in_emergency
-from django_idempotency.retention.intervals import Interval, find_missing, reach_of
+from django_idempotency.storage.retention import coverage, partitions
+from django_idempotency.storage.retention.coverage import is_covered, make_ahead, make_in_emergency
+from django_idempotency.storage.retention.intervals import Interval, find_missing, reach_of
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.request import RequestTransactions
 from tests.support.databases.keys import CREATED, Keys, new_claim

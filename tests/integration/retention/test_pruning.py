@@ -11,10 +11,10 @@ from django.db import Error, OperationalError, connections
 
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.states import Verdict
-from django_idempotency.retention import partitions, pruning, removal
-from django_idempotency.retention.coverage import make_ahead, make_in_emergency
-from django_idempotency.retention.partitions import list_partitions
-from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
+from django_idempotency.storage.retention import partitions, pruning, removal
+from django_idempotency.storage.retention.coverage import make_ahead, make_in_emergency
+from django_idempotency.storage.retention.partitions import list_partitions
+from django_idempotency.storage.retention.pruning import AnotherPruner, PruneOutcome, prune
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.state import transaction_on
 from tests.support.databases.keys import Keys, new_claim, rival_of

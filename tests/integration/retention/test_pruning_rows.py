@@ -10,9 +10,9 @@ from django.db import connections
 from django.db.models.signals import post_delete
 from django.test.utils import CaptureQueriesContext
 
-from django_idempotency.retention import pruning
-from django_idempotency.retention.pruning import PruneOutcome, prune
-from django_idempotency.retention.rules import MARGIN
+from django_idempotency.storage.retention import pruning
+from django_idempotency.storage.retention.pruning import PruneOutcome, prune
+from django_idempotency.storage.retention.rules import MARGIN
 from tests.support.databases.keys import Keys, new_claim, rival_of
 from tests.support.databases.laboratory import LaboratoryFile, empty
 

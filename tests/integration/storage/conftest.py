@@ -2,8 +2,8 @@
 
 import pytest
 
-from django_idempotency.retention.coverage import make_ahead
-from django_idempotency.retention.partitions import read_intervals
+from django_idempotency.storage.retention.coverage import make_ahead
+from django_idempotency.storage.retention.partitions import read_intervals
 from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.keys import Keys
 

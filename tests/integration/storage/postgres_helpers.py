@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from django_idempotency.retention.partitions import create_partitions
+from django_idempotency.storage.retention.partitions import create_partitions
 from django_idempotency.transactions.connecting import own_connection
 
 LOCK_NOT_AVAILABLE = "55P03"

@@ -8,8 +8,8 @@ import pytest
 from django.db import connections
 
 from django_idempotency.core.states import RecordedResponse, Sealing, Verdict
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.partitions import create_partitions
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.partitions import create_partitions
 from tests.support.databases import claim_paths
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.partitions import DAY, expire_in, make_past, today

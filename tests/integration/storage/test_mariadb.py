@@ -23,9 +23,9 @@ from django_idempotency.core.states import ClaimVersion, Sealing, State, Verdict
 from django_idempotency.models import IdempotencyKey, OutcomeCount, StagedTask
 from django_idempotency.monitoring.history import add_counts
 from django_idempotency.outbox import staged_tasks
-from django_idempotency.retention import forgetting, pruning
 from django_idempotency.storage import galera
 from django_idempotency.storage.backlog import list_due
+from django_idempotency.storage.retention import forgetting, pruning
 from django_idempotency.transactions.atomic_requests import AtomicRequests
 from django_idempotency.transactions.connecting import drop_if_broken, own_connection
 from django_idempotency.transactions.errors import is_connection_failure, transient_cause

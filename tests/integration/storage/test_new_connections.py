@@ -10,9 +10,9 @@ from django.db import OperationalError, connections
 
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.internals.django.db_savepoints import SentSavepoint
-from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.partitions import create_partitions
 from django_idempotency.storage.new_connections import PLAIN_CLAIMS
+from django_idempotency.storage.retention.intervals import Interval
+from django_idempotency.storage.retention.partitions import create_partitions
 from tests.support.databases import claim_paths
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.partitions import DAY, today

@@ -15,9 +15,9 @@ from django_idempotency.conf import current
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.states import Verdict
-from django_idempotency.retention import coverage
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.portable import PortableStore
+from django_idempotency.storage.retention import coverage
 from django_idempotency.transactions.request import RequestTransactions
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.laboratory import LaboratoryFile

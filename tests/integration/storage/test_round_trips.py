@@ -23,7 +23,7 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.failpoints import arm
 from django_idempotency.http import idempotent_view
-from django_idempotency.retention import coverage
+from django_idempotency.storage.retention import coverage
 from tests.support.databases.wire import Wire
 from tests.support.sites.modes import TRANSACTIONAL
 

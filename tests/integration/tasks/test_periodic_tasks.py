@@ -17,8 +17,8 @@ from django_idempotency import tasks
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring import counting
 from django_idempotency.recovery import sweeping
-from django_idempotency.retention import coverage, removal
 from django_idempotency.schedules import beat_schedule
+from django_idempotency.storage.retention import coverage, removal
 from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.keys import Keys, new_claim
 from tests.support.databases.laboratory import empty

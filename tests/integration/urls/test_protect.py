@@ -23,7 +23,7 @@ from rest_framework.permissions import IsAdminUser
 from rest_framework.routers import DefaultRouter
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.checks.ids import short_id
+from django_idempotency.check_ids import short_id
 from django_idempotency.checks.registered import check_views
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.urls import protect

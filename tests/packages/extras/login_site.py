@@ -36,9 +36,9 @@ def main():
     from oauth2_provider.urls import base_urlpatterns
     from oauth2_provider.views import ProtectedResourceView
 
-    from django_idempotency.discovery.endpoints import find_endpoints
     from django_idempotency.models import IdempotencyKey
     from django_idempotency.urls import protect
+    from django_idempotency.urls.discovery.endpoints import find_endpoints
 
     class Orders(ProtectedResourceView):
         def post(self, request): ...

@@ -44,7 +44,7 @@ from django.test import Client  # noqa: E402
 from django.urls import include, path  # noqa: E402
 from oscar.test.factories import create_product  # noqa: E402
 
-from django_idempotency.discovery.endpoints import find_endpoints  # noqa: E402
+from django_idempotency.urls.discovery.endpoints import find_endpoints  # noqa: E402
 from tests.support.repository.recipes import run_recipe  # noqa: E402
 
 Order = apps.get_model("order", "Order")

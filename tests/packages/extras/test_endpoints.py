@@ -5,9 +5,9 @@ from __future__ import annotations
 from django.urls import path
 from ninja import NinjaAPI
 
-from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.ninja import idempotent
 from django_idempotency.urls import protect
+from django_idempotency.urls.discovery.endpoints import find_endpoints
 
 
 def read(request): ...

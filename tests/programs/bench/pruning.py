@@ -107,8 +107,8 @@ def _fill(days: int, rows: int) -> str:
     """A day of expired records, in a partition of its own. The newest day is pruned first: the others lack the mark."""
     from django.db import connection
 
-    from django_idempotency.retention import partitions
-    from django_idempotency.retention.intervals import Interval
+    from django_idempotency.storage.retention import partitions
+    from django_idempotency.storage.retention.intervals import Interval
     from django_idempotency.transactions.connecting import own_connection
     from tests.support.databases.partitions import creating
 
@@ -126,8 +126,8 @@ def _fill(days: int, rows: int) -> str:
 def _prune(partition: str) -> None:
     from django.db import connection
 
-    from django_idempotency.retention.partitions import MARK
-    from django_idempotency.retention.pruning import PruneOutcome, prune
+    from django_idempotency.storage.retention.partitions import MARK
+    from django_idempotency.storage.retention.pruning import PruneOutcome, prune
 
     with connection.cursor() as cursor:
         cursor.execute(f"COMMENT ON TABLE {partition} IS '{MARK}'")

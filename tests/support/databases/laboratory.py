@@ -23,8 +23,8 @@ from psycopg import sql
 
 from django_idempotency.conf import current
 from django_idempotency.models import IdempotencyKey, OutcomeCount
-from django_idempotency.retention import coverage
-from django_idempotency.retention.intervals import horizon
+from django_idempotency.storage.retention import coverage
+from django_idempotency.storage.retention.intervals import horizon
 from tests.support.timing.waiting import eventually
 
 numbers = itertools.count(1)

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from django_idempotency.retention import partitions
-from django_idempotency.retention.intervals import Interval
+from django_idempotency.storage.retention import partitions
+from django_idempotency.storage.retention.intervals import Interval
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.state import transaction_on
 

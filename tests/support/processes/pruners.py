@@ -37,7 +37,7 @@ def _prune(
     django.setup()
     from django_idempotency import failpoints
     from django_idempotency.conf import current
-    from django_idempotency.retention.pruning import AnotherPruner, prune
+    from django_idempotency.storage.retention.pruning import AnotherPruner, prune
 
     connections.settings["pruned"] = entry
     settings.IDEMPOTENCY = idempotency | {"DATABASES": ("pruned",)}

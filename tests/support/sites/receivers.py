@@ -12,11 +12,11 @@ from django.urls import path
 from django.views.debug import ExceptionReporter
 
 from django_idempotency import FingerprintRules
-from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.keys import from_body
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring.broken_clients import count_repeats, find_signs
 from django_idempotency.signatures import GitHubSignature
+from django_idempotency.urls.discovery.endpoints import find_endpoints
 from django_idempotency.webhooks import webhook_policy
 
 SECRET = uuid4().hex

@@ -15,17 +15,17 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
-from ..core.causes import Cause
-from ..core.headers import GIVEN_UP
-from ..core.progress import StepKind, given_up_in, has_answered, was_never_executed
-from ..core.scope import endpoint_of
-from ..core.states import State
-from ..models import IdempotencyKey
-from ..storage.contents import read_progress, read_response
-from ..storage.encryption import CannotDecrypt
+from ...core.causes import Cause
+from ...core.headers import GIVEN_UP
+from ...core.progress import StepKind, given_up_in, has_answered, was_never_executed
+from ...core.scope import endpoint_of
+from ...core.states import State
+from ...models import IdempotencyKey
+from ...storage.contents import read_progress, read_response
+from ...storage.encryption import CannotDecrypt
 
 if TYPE_CHECKING:
-    from ..recovery.decisions import Refusal
+    from ..decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
     "in flight": pgettext_lazy("idempotency", "running"),
@@ -251,7 +251,7 @@ def describe_search(*, is_cut_short: bool) -> str:
 
 
 def explain_refusal(reason: Refusal) -> str:
-    from ..recovery.decisions import Refusal  # The admin imports this module in every worker.
+    from ..decisions import Refusal  # The admin imports this module in every worker.
 
     return {
         Refusal.GONE: _("Nothing was done: there is no such key, or it is free already."),

@@ -7,11 +7,11 @@ from uuid import UUID
 
 from django.db.models import Q
 
-from ..storage.ages import claims_in_flight
-from ..storage.callers import of_scope
+from ..ages import claims_in_flight
+from ..callers import of_scope
 
 if TYPE_CHECKING:
-    from ..storage.ages import Keys
+    from ..ages import Keys
 
 
 def find_in_flight(alias: str, scope: str) -> list[UUID]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import Enum
 
-from ..core.wording import in_words, spell_duration
+from ...core.wording import in_words, spell_duration
 from .intervals import Interval
 
 MARGIN = timedelta(hours=1)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from ninja.openapi import views as openapi
 from ninja.operation import Operation
 
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http.layers import dotted_path, layers_of, own_attribute
-from ..internals.ninja import operations_in
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...http.layers import dotted_path, layers_of, own_attribute
+from ...internals.ninja import operations_in
 from .views import Protection, ViewInUse, find_transactions
 
 

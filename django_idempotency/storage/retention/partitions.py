@@ -11,7 +11,7 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..internals.django import db
+from ...internals.django import db
 from .intervals import Interval, reach_of
 from .rules import Attachment, Partition
 

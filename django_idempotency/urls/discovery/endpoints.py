@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from ..conf import current
-from ..core.fingerprint import EventRules
-from ..core.policy import ResolvedPolicy
+from ...conf import current
+from ...core.fingerprint import EventRules
+from ...core.policy import ResolvedPolicy
 from .protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from .views import Omission, ViewInUse, find_unsafe_methods, views_in_use
 

@@ -9,8 +9,8 @@ from types import ModuleType
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..conf import current
-from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from ...conf import current
+from ...core.policy import IdempotencyPolicy, ResolvedPolicy
 from . import plain
 from .views import Protection, ViewInUse
 

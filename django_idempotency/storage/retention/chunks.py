@@ -9,9 +9,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import BooleanField, Q, QuerySet
 from django.db.models.expressions import RawSQL
 
-from ..core.states import State
-from ..models import IdempotencyKey
-from ..storage import store_for
+from ...core.states import State
+from ...models import IdempotencyKey
+from .. import store_for
 from .partitions import utc
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ from typing import Any
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..core.contexts import contextmanager
-from ..core.wording import in_words
-from ..transactions.state import transaction_on
+from ...core.contexts import contextmanager
+from ...core.wording import in_words
+from ...transactions.state import transaction_on
 from .intervals import Interval
 from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..http.layers import layers_of, wraps_another
-from ..internals.django.decorators import decorators_in
-from ..internals.python import defining_module
-from ..internals.tracers import TRACERS
+from ...http.layers import layers_of, wraps_another
+from ...internals.django.decorators import decorators_in
+from ...internals.python import defining_module
+from ...internals.tracers import TRACERS
 
 _HARMLESS = (
     "contextlib",  # atomic()

@@ -16,11 +16,11 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils import timezone
 
-from ..conf import current
-from ..core.errors import StoreUnavailable
-from ..core.states import State
-from ..storage.layouts import is_flat
-from ..transactions.errors import error_class
+from ...conf import current
+from ...core.errors import StoreUnavailable
+from ...core.states import State
+from ...transactions.errors import error_class
+from ..layouts import is_flat
 from . import partitions
 from .intervals import Interval, find_missing, needed_reach, reach_of
 
@@ -61,7 +61,7 @@ def make_in_emergency(alias: str, retention: timedelta, *, has_caller: bool = Fa
     :param has_caller: it cannot, because the transaction is that of its caller. None are created.
     :raises StoreUnavailable: they could not be created. The message names the command to run.
     """
-    from ..storage import inspection  # A worker with partitions made ahead never needs it.
+    from .. import inspection  # A worker with partitions made ahead never needs it.
 
     forget_reach(alias)  # and do not note the new one, since a ROLLBACK would remove these partitions
     why, command = "and this role may not create one", "partitions"

@@ -22,11 +22,11 @@ from django.urls import URLPattern, URLResolver, get_resolver
 from django.urls.resolvers import RoutePattern
 from django.views import View
 
-from ..core.policy import UNSAFE_METHODS
-from ..http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
-from ..http.validation import mentions
-from ..internals.django.decorators import decorators_in, required_methods
-from ..internals.django.querysets import named_database
+from ...core.policy import UNSAFE_METHODS
+from ...http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
+from ...http.validation import mentions
+from ...internals.django.decorators import decorators_in, required_methods
+from ...internals.django.querysets import named_database
 
 _USUAL_HANDLERS = {method: method for method in View.http_method_names if method.upper() in UNSAFE_METHODS}
 

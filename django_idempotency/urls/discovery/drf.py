@@ -9,15 +9,15 @@ from typing import Any
 from rest_framework.permissions import AllowAny, BasePermission
 from rest_framework.views import APIView
 
-from ..conf import current
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..drf import IdempotencyMixin
-from ..drf.api_keys import checks_api_key
-from ..drf.hooks import overrides
-from ..drf.policies import Mark, find_called, find_marks, mark_of
-from ..http.layers import dotted_path, layers_of, own_attribute
-from ..http.validation import find_access_decorator, find_inherited, mentions
-from ..internals.rest_framework import evaluate_permission
+from ...conf import current
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...drf import IdempotencyMixin
+from ...drf.api_keys import checks_api_key
+from ...drf.hooks import overrides
+from ...drf.policies import Mark, find_called, find_marks, mark_of
+from ...http.layers import dotted_path, layers_of, own_attribute
+from ...http.validation import find_access_decorator, find_inherited, mentions
+from ...internals.rest_framework import evaluate_permission
 from . import plain
 from .decorators import has_unknown_decorator
 from .views import Protection, ViewInUse, find_handlers, find_named_models, original_of, reached_classes

@@ -16,15 +16,15 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import QuerySet
 
-from ..core.states import State
-from ..failpoints import hit_failpoint
-from ..internals.django.querysets import delete_without_signals
-from ..models import IdempotencyKey
-from ..storage import store_for
-from ..storage.base import as_kept
-from ..transactions import sqlstates
-from ..transactions.connecting import own_connection
-from ..transactions.errors import is_lost, sqlstate
+from ...core.states import State
+from ...failpoints import hit_failpoint
+from ...internals.django.querysets import delete_without_signals
+from ...models import IdempotencyKey
+from ...transactions import sqlstates
+from ...transactions.connecting import own_connection
+from ...transactions.errors import is_lost, sqlstate
+from .. import store_for
+from ..base import as_kept
 from . import removal
 from .intervals import Interval
 from .partitions import list_partitions, utc

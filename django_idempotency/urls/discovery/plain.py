@@ -6,9 +6,9 @@ from collections.abc import Set as AbstractSet
 
 from django.views import View
 
-from ..conf import current
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http.layers import dotted_path, is_protected, own_attribute
+from ...conf import current
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...http.layers import dotted_path, is_protected, own_attribute
 from .views import Protection, ViewInUse, find_handlers, find_named_models, find_unsafe_methods, original_of
 
 

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterator
 from uuid import UUID
 
-from ..core.contexts import contextmanager
-from ..core.request_outcomes import RequestOutcome
+from .core.contexts import contextmanager
+from .core.request_outcomes import RequestOutcome
 
 API = "opentelemetry.trace"
 """A process that has not imported this module has no spans, and need not pay for the import."""
