@@ -109,7 +109,7 @@ def once(
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
         # Without the longer default of the retention: the outbox must not count on it, because the worker that has run
-        # a task may be of an earlier release.
+        # a task may write format 7, which has the shorter one.
         protected.once_policy = policy  # type: ignore[attr-defined]
         protected.once_has_template = isinstance(key, str)  # type: ignore[attr-defined]
         return protected

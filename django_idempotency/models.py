@@ -142,7 +142,7 @@ class OldestInFlight(models.Model):
     seconds = models.BigIntegerField()
     """By the clock of the database."""
     waiting = models.BigIntegerField(null=True)
-    """How many of its claims were held or stale, and needed no review. ``None`` if an earlier release has measured."""
+    """How many of its claims were held or stale, and needed no review. ``None`` in rows up to format 4."""
 
     class Meta:
         db_table = "idempotency_oldest_in_flight"

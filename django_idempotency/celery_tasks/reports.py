@@ -53,7 +53,7 @@ def ignore_needless_message(task: Any) -> None:
     elif captured_at := _find_capture_time(request):
         pause, longest_wait = task.find_resend_limits()
         # A copy may have ended the task by now. Even a replay would start a linked task again. A retry may be other
-        # work without saying so, if an earlier release has sent it. So it is dropped only when a record may be gone.
+        # work without saying so, if a worker of format 7 sent it. So it is dropped only when a record may be gone.
         trusted_for = max(pause, longest_wait) if request.retries else pause
         if time.time() - captured_at > trusted_for:
             _require_row(request.id, QuerySet.exists if _is_retry(request) else sent_tasks.awaits_first_message)

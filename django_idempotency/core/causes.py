@@ -69,7 +69,7 @@ class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
         return reason
 
     def repeats(self, earlier: Reason | None) -> bool:
-        """Return whether this is the same failure again. Reasons of earlier releases have no detail to compare."""
+        """Return whether this is the same failure again. Reasons up to format 4 have no detail to compare."""
         if earlier is None or earlier.cause is not self.cause:
             return False
         return earlier.detail in ("", self.detail)
@@ -121,7 +121,7 @@ def _parse(stored: str) -> Reason:
     return Reason(parts["text"], cause, parts["detail"])
 
 
-# Releases up to 0.3 have stored only the text of a reason, so these wordings are fixed.
+# Formats up to 4 have only the text of a reason, so these wordings are fixed.
 _OLD_KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")
 
 # How a text begins, what else it contains, and its cause. The first match counts.

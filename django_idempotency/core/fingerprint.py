@@ -269,7 +269,7 @@ class Content:
             raise TypeError(f"The body must be one of the kinds in this module, not {type(body).__name__}.")
 
     def as_unparsed(self) -> Iterator[Content]:
-        """Yield this content with the bytes of its body, if that is large. Earlier releases have recorded those."""
+        """Yield this content with the bytes of its body, if that is large. Formats up to 2 have recorded those."""
         if isinstance(self.body, JsonBody | FormBody) and self.body.unparsed:
             yield replace(self, body=self.body.unparsed)
 

@@ -76,8 +76,8 @@ class Progress:
     :param parameters: the arguments of the first call. A resumed run gets them too.
     :param steps: the steps in the order in which they were recorded first.
     :param terms: how the view wants the answer to be kept, where that differs from the operation.
-    :param locale: the language and the time zone of the first run. Unlike a term, earlier releases ignore it.
-    :param given_up: why calls were given up. It is only for people, and earlier releases ignore it too.
+    :param locale: the language and the time zone of the first run. Records up to format 6 lack it.
+    :param given_up: why calls were given up. It is only for people, so a worker may ignore it.
     """
 
     operation: str

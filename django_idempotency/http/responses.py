@@ -87,7 +87,7 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
     cls = _CLASSES.get(dict(original.headers).get(_CLASS, ""), HttpResponse)
     response = _make(cls, original.body, original.status)
     del response["Content-Type"]
-    for name, value in select_replayable(original.status, original.headers):  # An earlier release has recorded more.
+    for name, value in select_replayable(original.status, original.headers):  # Formats up to 7 have more.
         if is_header_name(name):
             response[name] = value
     _set_url(response)

@@ -1,4 +1,4 @@
-"""Add functions on PostgreSQL. Those of 0001 stay, because workers of the release before call them."""
+"""Add functions on PostgreSQL. Those of 0001 stay, because workers of format 2 call them."""
 
 from typing import Any
 

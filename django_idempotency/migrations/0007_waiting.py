@@ -1,4 +1,4 @@
-"""Record how many keys wait. Unlike a new table, a column needs no new rights. Earlier releases leave it empty."""
+"""Record how many keys wait. Unlike a new table, a column needs no new rights. Formats up to 4 leave it empty."""
 
 from django.db import migrations, models
 

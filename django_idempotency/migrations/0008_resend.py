@@ -1,4 +1,4 @@
-"""Let a staged task stay until it has run. Earlier releases leave the new columns empty."""
+"""Let a staged task stay until it has run. Formats up to 5 leave the new columns empty."""
 
 from typing import Any
 
@@ -7,7 +7,7 @@ from django.db.models import F
 
 
 def mark_as_unsent(apps: Any, editor: Any) -> None:
-    """An earlier release would never send these rows again."""
+    """A worker of format 5 would never send these rows again."""
     rows = apps.get_model("django_idempotency", "StagedTask").objects.using(editor.connection.alias)
     rows.filter(resend_at__isnull=False).update(due_at=F("resend_at"))
 

@@ -1,4 +1,4 @@
-"""Add the table of deadlines. Earlier releases do not use it."""
+"""Add the table of deadlines. Formats up to 6 do not use it."""
 
 from django.db import migrations, models
 

@@ -1,7 +1,7 @@
 """Send a held message so that no crash, and no other sender, sends it a second time.
 
 A row is marked as taken before its message is published, and deleted afterwards. So a row that stays taken is in doubt.
-The mark is in ``kind``, which sweepers of earlier releases leave alone.
+The mark is in ``kind``, which sweepers of format 7 leave alone.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def expect(rows: Tasks, *, countdown: float, pause: float) -> int:
 
 
 def _never_due() -> Greatest:
-    """Keep ``_TAKEN_OVER``. Sweepers of earlier releases would send and delete a row that is due."""
+    """Keep ``_TAKEN_OVER``. Sweepers up to format 5 would send and delete a row that is due."""
     return Greatest("due_at", Value(as_kept(NEVER)))
 
 

@@ -24,7 +24,7 @@ NOT_SEALED = ~Q(state=State.SEALED.value)
 """For a query by id. With "in flight", PostgreSQL may read all claims of a flat table through its index of states."""
 
 SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
-"""The scope of all slots (``claims.slots``). Workers of 0.4.0 know them by this text."""
+"""The scope of all slots (``claims.slots``). It is hashed into their ids since format 5, so it is fixed."""
 
 
 def claims_by_id(alias: str, ids: Collection[UUID]) -> Keys:

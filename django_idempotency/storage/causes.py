@@ -27,7 +27,7 @@ def cause_of_claim() -> Case:
 
 
 def _match_old_reasons() -> list[When]:
-    """Return the cases for the reasons of releases up to 0.3, which have only a text."""
+    """Return the cases for the reasons of formats up to 4, which have only a text."""
     cases = []
     for beginning, part, cause in OLD_WORDINGS:
         matches = Q(held_reason__startswith=beginning)

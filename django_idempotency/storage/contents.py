@@ -3,7 +3,7 @@
 A response is always encrypted. The progress of an operation is so only under ENCRYPTION_KEYS: SECRET_KEY may be
 replaced without a fallback, and a payment that was charged must still finish.
 
-An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker on version 0.1.0 can read
+An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker of format 2 can read
 neither such headers nor the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
 """
 

@@ -10,11 +10,11 @@ from typing import Any
 # The values of ``StagedTask.kind``. Each is a format of the stored message.
 DJANGO = "django"
 CELERY_CALL = "celery"
-"""The arguments of a task that is eager, overrides ``apply_async()``, or was staged by version 0.2."""
+"""The arguments of a task that is eager, overrides ``apply_async()``, or was staged in format 3."""
 CELERY_MESSAGE = "celery-message"
-"""Version 0.2 takes any unknown kind for ``django.tasks``. It keeps these rows, because they have no "run_after"."""
+"""The finished message of a staged task of Celery, from format 4 on."""
 CELERY_HELD = "celery-held"
-"""The message of a plain call of Celery, which nobody has sent. Earlier releases keep a kind that they do not know."""
+"""The message of a plain call of Celery, which nobody has sent. A sweeper of format 7 leaves it alone."""
 CELERY_TAKEN = "celery-taken"
 """Such a message that somebody has begun to send."""
 
