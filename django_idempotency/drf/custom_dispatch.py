@@ -13,11 +13,8 @@ from ..claims.claim import find_current_claim
 from ..core.errors import MalformedKey
 from ..http.requests import read_key
 from .hooks import Hooks
+from .patching import is_guarded
 from .policies import find_plan
-
-
-def is_guarded(view: Hooks) -> bool:
-    return "handle_exception" in vars(view)  # A guard replaces this method.
 
 
 def require_guard(view: Hooks, request: Request) -> None:

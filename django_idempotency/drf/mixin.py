@@ -20,9 +20,10 @@ from ..http.layers import layers_of
 from ..http.requests import has_key
 from ..http.validation import ASYNC_REST, find_access_decorator
 from ..internals.django.lengths import read_length
-from .custom_dispatch import is_guarded, require_guard
-from .guard import DEFERRED_GUARD, Guard
+from .custom_dispatch import require_guard
+from .guard import Guard
 from .hooks import Hooks, overrides
+from .patching import DEFERRED_GUARD, is_guarded
 from .policies import actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
 

@@ -8,14 +8,19 @@ from functools import lru_cache
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpRequest
 from rest_framework.request import Request
 from rest_framework.viewsets import ViewSetMixin
 
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy
+from ..core.scope import endpoint_name
 from ..http.layers import dotted_path
 from ..http.plan import Plan, plan_for
+from ..http.requests import read_method_overrides
 from ..http.validation import find_inherited
 from .hooks import Hooks, has_key_hook
+
+UNSAFE_HANDLERS = frozenset(map(str.lower, UNSAFE_METHODS))
 
 
 @dataclass(frozen=True, eq=False)
@@ -131,6 +136,27 @@ def _keep_verification(
     if declared is None or declared.verify is None or (chosen is not None and chosen.verify is not None):
         return chosen
     return replace(chosen or declared, verify=declared.verify, methods=declared.methods)
+
+
+def find_requested_method(request: HttpRequest, sent: str, chosen: str | None) -> str:
+    """Return the method that the client has asked for. The view may choose another for a retry, as upserts do."""
+    chosen = (chosen or "").lower()
+    is_asked_for = chosen == sent or chosen in map(str.lower, read_method_overrides(request))
+    if is_asked_for or sent not in UNSAFE_HANDLERS:
+        return chosen
+    return sent
+
+
+def find_protected_endpoint(view: Hooks, request: HttpRequest, sent_method: str) -> str | None:
+    """Return the endpoint of a request that has reached no handler, or None if it would not have been protected."""
+    method = (request.method or "").lower()
+    requested = find_requested_method(request, sent_method, method)
+    try:
+        plan = find_plan(view, method, getattr(view, method, None), view.request, requested)
+    except Exception:  # noqa: BLE001 - The policy may need the caller, or something else that initial() has not set.
+        action = actions_of(view).get(requested)
+        return endpoint_name(dotted_path(type(view)), action, requested) if method in UNSAFE_HANDLERS else None
+    return plan.endpoint if plan else None
 
 
 def require_mark_applied(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:

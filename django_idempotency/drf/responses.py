@@ -107,6 +107,12 @@ def represent_page(response: Any, view: APIView) -> HttpResponse:
     return result
 
 
+def finalize_again(response: Response, view: APIView) -> HttpResponseBase:
+    """Pass a response that was made after ``dispatch`` through ``finalize_response``."""
+    view.headers = view.default_response_headers  # The first finalize_response has popped Vary from them.
+    return view.finalize_response(view.request, response, *view.args, **view.kwargs)
+
+
 def render_as_view(made: HttpResponse, view: APIView) -> None:
     """Render a response that no handler has returned, such as a refusal, as the view would."""
     if isinstance(made, Response) and not made.is_rendered:

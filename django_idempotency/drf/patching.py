@@ -1,0 +1,89 @@
+"""Patch a view instance for one request, because the REST framework has no hook between ``initial`` and the handler."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cached_property, partial
+from typing import Any
+
+from django.http import HttpRequest
+from django.http.response import HttpResponseBase
+from django.utils import functional
+from rest_framework.request import Request
+from rest_framework.views import APIView
+
+from .policies import UNSAFE_HANDLERS
+
+Handler = Callable[..., HttpResponseBase]
+
+DEFERRED_GUARD = "_idempotency_deferred_guard"
+"""The attribute of a view that holds its guard until ``initial`` has shown whether the request needs one."""
+
+_PROPERTIES = (property, cached_property, functional.cached_property)
+
+
+class ViewPatches:
+    """Replaces attributes of ``view``, and restores them. It does not keep the guard, to avoid a reference cycle."""
+
+    def __init__(self, view: APIView, request: HttpRequest, sent_method: str) -> None:
+        self._view, self._request, self._sent_method = view, request, sent_method
+        self._replaced = {"initial", "handle_exception"}
+        self._originals = vars(view).copy()  # Not a local variable, which error reports would show.
+
+    def apply(self, handle: Handler, handle_exception: Callable[..., Any]) -> None:
+        """Make the view call the guard.
+
+        :param handle: is called in place of a handler, with the HTTP method, that handler, and its arguments.
+        :param handle_exception: is called in place of the view's method, with that method and its arguments.
+        """
+        view = self._view
+        initial, original_handle_exception = view.initial, view.handle_exception
+
+        def initial_and_guard(request: Request, *args: Any, **kwargs: Any) -> None:
+            initial(request, *args, **kwargs)
+            self._replace_handlers(handle)  # Again, because initial may have set other handlers.
+
+        self._replace_handlers(handle)
+        view.initial = initial_and_guard  # type: ignore[method-assign]
+        view.handle_exception = partial(handle_exception, original_handle_exception)  # type: ignore[method-assign]
+
+    def _replace_handlers(self, handle: Handler) -> None:
+        view = self._view
+        # All unsafe methods, because the view may still change request.method, for example from an override header.
+        for method in {*UNSAFE_HANDLERS, self._sent_method}:
+            if method not in view.http_method_names:  # Not a set operation: ("post"), a string, works there too.
+                continue
+            # self.post may be a blog post, or a property that needs the authenticated user. Do not evaluate that.
+            declared = getattr(type(view), method, None)
+            is_property = declared is not None and isinstance(declared, _PROPERTIES)
+            if is_property and method != str(self._request.method).lower():
+                continue
+            handler = getattr(view, method, None)
+            if callable(handler) and not isinstance(handler, _GuardedHandler):
+                setattr(view, method, _GuardedHandler(handle, method, handler))
+                self._replaced.add(method)
+
+    def defer(self, guard: object) -> None:
+        """Replace no method yet, and leave ``guard`` where the mixin's ``initial`` finds it."""
+        setattr(self._view, DEFERRED_GUARD, guard)
+        self._replaced.add(DEFERRED_GUARD)
+
+    def remove(self) -> None:
+        attributes = vars(self._view)
+        for name in self._replaced:
+            attributes.pop(name, None)
+            if name in self._originals:
+                attributes[name] = self._originals[name]
+
+
+def is_guarded(view: APIView) -> bool:
+    return "handle_exception" in vars(view)
+
+
+class _GuardedHandler(partial[HttpResponseBase]):
+    # Calls the guard with a handler, and has the attributes of the handler, which permissions may read.
+    __doc__ = property(lambda self: self.args[1].__doc__)
+
+    # functools.wraps would copy the attributes for each request, which takes several times as long.
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.args[1], name)
