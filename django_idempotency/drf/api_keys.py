@@ -40,7 +40,7 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
 
 
 def list_former_contents(content: Content, equivalents: Callable[[], Iterable[Content]]) -> Iterator[Content]:
-    """Yield the equivalents, and each as 0.6.0 has recorded it: without the API keys."""
+    """Yield the equivalents, and each without the API keys, as a record of format 7 may have it."""
     yield from equivalents()
     for each in (content, *equivalents()):
         yield replace(each, url_kwargs={name: value for name, value in each.url_kwargs.items() if name != API_KEYS})

@@ -65,7 +65,7 @@ class ViewReader(FrameworkAdapter):
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
         if len(self._api_keys) > 1:
-            # Customers may share the first key. In the scope, the others would let the retry of a request to 0.6.0 run.
+            # Customers may share the first key. The others stay out of the scope, because record ids must not change.
             content = replace(content, url_kwargs={**content.url_kwargs, API_KEYS: " ".join(self._api_keys)})
         return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
 
