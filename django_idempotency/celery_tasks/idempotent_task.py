@@ -1,4 +1,10 @@
-"""The base class for the Celery tasks of a project."""
+"""The base class for the Celery tasks of a project. It retries a task whose key is in use, or whose database is down.
+
+*A base class* in the comments is another task class that the project combines with this one, such as one that enters a
+tenant or opens a transaction. ``request`` is Celery's context of the running task, on which this module notes its state
+under names such as ``SENT``. A staged task has a *row* in the outbox, from which the sweeper sends a *copy* of its
+message if that seems lost.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +47,8 @@ _Result = TypeVar("_Result")
 _RESEND_AFTER = timedelta(minutes=5)
 
 _LIST_AFTER = timedelta(hours=1)
-"""When a task that gets no copy is listed. It is later than a copy, because a person may send it again by hand."""
+"""When a task that seems lost and gets no copy is listed for a person. That is late, so that nobody sends a task again
+by hand that is only slow."""
 
 
 class IdempotentTask(HookedTask):
@@ -92,7 +99,8 @@ class IdempotentTask(HookedTask):
             )
         task = object.__new__(cls)
         run = task.run
-        # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
+        # Wrap run as well as __call__. A base class may enter a tenant in its __call__, and add that tenant to each
+        # message that is sent meanwhile. A retry gets the tenant only if it is sent from in there.
         task.run = wraps(run)(lambda *args, **kwargs: task._unwrap(task._attempt(partial(run, *args, **kwargs))))
         task.run.__signature__ = signature_of(run)  # That of the function has "self", even if it is bound.
         task.apply_async = task.send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
@@ -107,7 +115,8 @@ class IdempotentTask(HookedTask):
         return bound
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        # Base classes of the project behind this one prepare the task. Celery's own would begin another request.
+        # Call super() only if a base class of the project comes later in the MRO with a __call__ of its own. Celery's
+        # Task.__call__ is otherwise skipped, because it would push another request on top of the worker's.
         classes = type(self).__mro__
         behind = classes[classes.index(IdempotentTask) + 1 :]
         is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
@@ -116,10 +125,13 @@ class IdempotentTask(HookedTask):
         return self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
 
     def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
-        """Run the function, and retry the task if its key is refused for now."""
+        """Run the function, and retry the task if its key is refused for now.
+
+        This wraps each run twice: in ``__call__`` (``is_outermost``), and again directly around ``run``.
+        """
         if self.request_stack is None:
             return run()  # No app has this task, as in a unit test.
-        # The transaction of a base class could roll back the message, so __call__ sends it then.
+        # Inside the transaction of a base class, a retry could be rolled back. The outer attempt sends it then.
         may_send = is_outermost or not _is_in_transaction()
         try:
             with outage_reported():  # A base class or a decorator may look up the tenant.
@@ -195,7 +207,7 @@ class IdempotentTask(HookedTask):
             raise rejected from rejected.reason
 
     def _pass_on(self, headers: dict[str, Any]) -> dict[str, Any]:
-        """A task may send its message again by itself and raise ``Ignore``, which deletes its row."""
+        """If a task sends itself again and raises ``Ignore``, its row is deleted. The new message must still run."""
         return detach_from_row(headers)
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
@@ -211,7 +223,7 @@ class IdempotentTask(HookedTask):
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
         if sent := self.request.get(SENT):
-            raise sent  # A second message would double them each round.
+            raise sent  # This run has asked for a retry already. A second would double the messages in each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
         limits = Limits(
@@ -224,7 +236,7 @@ class IdempotentTask(HookedTask):
         if any(each is not None for each in new_arguments):
             setattr(self.request, OTHER_CALL, True)
         headers = self._collect_headers(options.pop("headers", None) or {})
-        if type(exc) is not InProgress:  # A copy that has had its turn goes on as the task itself.
+        if type(exc) is not InProgress:  # Unless it only waits for the key, a copy now counts as the task itself.
             headers.pop(COPY_HEADER, None)
         retry = decide_retry(headers, exc, self._find_pause(options), limits)
         if retry is None:
@@ -252,11 +264,12 @@ class IdempotentTask(HookedTask):
             return
         claim = find_current_claim()
         while claim is not None:
-            claim.interruption = retry  # With a recorded result, the retry would do nothing.
+            # The claim raises this instead of recording a result, which the retry would only replay.
+            claim.interruption = retry
             claim = claim.outer
 
     def _repeats_call(self, retry: Retry) -> bool:
-        """With other arguments, such as the next page, a retry does other work and leaves this work undone."""
+        """Return whether the retry has the same arguments. With others, such as the next page, it is different work."""
         if not isinstance(getattr(retry, "sig", None), Signature):  # A test has put a mock in place of Task.retry.
             return isinstance(retry, Retry)
         has_same_args = list(retry.sig.args) == list(self.request.args or ())

@@ -26,7 +26,7 @@ logger = logging.getLogger("django_idempotency")
 
 _Result = TypeVar("_Result")
 
-# The processes of a worker end without atexit. With one task for each, no sweep would ever be counted.
+# A worker's child processes exit without running atexit, and would lose the counts that they have not saved yet.
 worker_process_shutdown.connect(counting.close)
 worker_shutting_down.connect(note_shutdown)
 
@@ -54,8 +54,8 @@ _OPTIONS: dict[str, Any] = {
 }
 
 
-# The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
-# takes up another claim, and may hang in another process.
+# A sweep takes no new claim after a minute, so five minutes are enough. With a longer limit, a resolver that hangs
+# would block more of the worker's processes, because each new sweep may hang on another claim.
 @shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
 def sweep(database: str | None = None, limit: int | None = None) -> dict[str, dict[str, int]]:
     """Resolve stale claims and send staged tasks for about a minute. With a backlog, it starts further tasks.
@@ -73,6 +73,8 @@ def sweep(database: str | None = None, limit: int | None = None) -> dict[str, di
     def sweep_one(alias: str) -> dict[str, int]:
         counted = sweep_in_task(sweep, alias, limit=limit, seconds=seconds, time_limit=time_limit)
         if counted:
+            # Until has_worked is set, a task may begin a call that does not fit into its time limit, so that every
+            # task achieves something. This task has done so now, and must keep to the limit on the other databases.
             time_limit.has_worked = True
         return dict(counted)
 

@@ -1,6 +1,10 @@
 """A worker reports to the outbox what became of a staged task.
 
-It uses signals, because a project may override hooks such as ``on_success`` without calling ``super()``.
+A staged task has a row in the database until it has succeeded. To *report* is to change that row: delete it, mark it as
+failed, or note when a retry is expected. If no report comes, the sweeper takes the message for lost, and sends a
+*copy*. If the message was only slow, both arrive, and the worker drops the one that is needless.
+
+This uses signals, because a project may override hooks such as ``on_success`` without calling ``super()``.
 """
 
 from __future__ import annotations
@@ -42,18 +46,20 @@ OTHER_CALL = "idempotency_other_call"
 
 
 class NeedlessMessage(Ignore):  # type: ignore[misc]
-    """Unlike the project's own ``Ignore``, it says nothing about the task."""
+    """Drops a message and leaves its row alone. After the project's own ``Ignore``, the row is deleted."""
 
 
 def ignore_needless_message(task: Any) -> None:
     """:raises NeedlessMessage: it would begin a second series of retries, or run a task that is done."""
     request = task.request
     if expected_at := _read_header(request, COPY_HEADER):
+        # A copy runs only if no worker has reported since it was sent.
         _require_row(request.id, partial(sent_tasks.take_over, expected_at=expected_at))
     elif captured_at := _find_capture_time(request):
         pause, longest_wait = task.find_resend_limits()
-        # A copy may have ended the task by now. Even a replay would start a linked task again. A retry may be other
-        # work without saying so, if a worker of format 7 sent it. So it is dropped only when a record may be gone.
+        # The first message or a retry. If it is late, a copy may have finished the task, and even a replay would start
+        # a linked task again. A retry is trusted for longer, until the record of its key may expire: if a worker of
+        # storage format 7 sent it, it may have new arguments without the header OTHER_CALL, and must still run.
         trusted_for = max(pause, longest_wait) if request.retries else pause
         if time.time() - captured_at > trusted_for:
             _require_row(request.id, QuerySet.exists if _is_retry(request) else sent_tasks.awaits_first_message)
@@ -85,7 +91,8 @@ def _require_row(staged_id: UUID, admits: Callable[[Tasks], bool]) -> None:
 def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: Any) -> None:
     if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessMessage):
         return
-    # Most messages were not staged, and need no query. But format 6 has sent tasks with resend_after unmarked.
+    # Without a capture time, the message was not staged and needs no query. The exception is a task that sets
+    # resend_after itself, whose staged messages have no capture time in storage format 6.
     if sender.has_default_resend_after and _find_capture_time(sender.request) is None:
         return
     retry = sender.request.get(SENT, retval)  # A task may send its retry, and then end in another way.
@@ -93,7 +100,8 @@ def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: 
     if isinstance(retry, Retry):
         pause, longest_wait = sender.find_resend_limits()
         if _read_header(sender.request, OTHER_CALL):
-            # Too late for a copy, so a lost retry is listed. A copy would replay the first call, and count as done.
+            # A copy has the first arguments, so it would be replayed and delete the row. Wait until no copy is sent
+            # any more. If this retry is lost, the task is then listed for a person.
             pause += longest_wait
         countdown = retry.when if isinstance(retry.when, int | float) else find_countdown(retry.when)
         _change_row(task_id, partial(sent_tasks.expect, countdown=float(countdown), pause=pause))
@@ -124,6 +132,7 @@ def _report_revocation(sender: Any, request: Any, expired: bool, terminated: boo
 
 
 def _is_kept(task: Any) -> bool:
+    """Return whether this is an ``IdempotentTask`` whose row, if it is staged, stays until a worker reports."""
     return hasattr(task, "find_resend_limits") and task.resend_after is not None
 
 

@@ -1,6 +1,6 @@
-"""Add the periodic tasks to a beat that starts, unless the project has scheduled one of them.
+"""Add this package's periodic tasks, its *jobs*, to Celery beat, unless the project has scheduled one of them itself.
 
-Only then is the project's schedule complete: until beat has read it, any import may replace it or add to it.
+This happens when beat starts. Until then, any import may replace the project's schedule or add to it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ def add_jobs(sender: Any, **_: Any) -> None:
 
 
 def _find_hidden(app: Any) -> Schedule:
-    """Return what Celery drops if ``beat_schedule()`` is in the settings, and the project's jobs are in ``conf``."""
+    """Return the entries that Celery ignores because there are two schedules, of which it uses only one.
+
+    That happens if our jobs are in ``CELERY_BEAT_SCHEDULE``, and the project assigns ``app.conf.beat_schedule`` too.
+    """
     in_settings = read_schedule_of_settings(app)
     jobs = {name: entry for name, entry in in_settings.items() if _is_job(entry["task"])}
     if not jobs:
@@ -61,12 +64,15 @@ def _keeps_rows(scheduler: object) -> bool:
 
 
 def _update_rows(scheduler: Any, automatic: Schedule, *, is_wanted: bool) -> None:
-    """Rows outlast a beat, and its schedule lacks those that are disabled or not due soon."""
+    """Add or delete our rows in django-celery-beat's table, where they stay when beat stops.
+
+    This reads the table, because ``scheduler.schedule`` lacks the rows that are disabled or not due soon.
+    """
     rows = import_string("django_celery_beat.models.PeriodicTask").objects.filter(task__startswith=_PREFIX)
     if not is_wanted:
         rows.filter(name__in=automatic).delete()
         return
     names = set(rows.filter(one_off=False).values_list("name", flat=True))
-    if names <= automatic.keys():
+    if names <= automatic.keys():  # Any other name is a job that the project has scheduled itself.
         # A row that exists keeps what somebody has changed in the admin.
         scheduler.update_from_dict({name: entry for name, entry in automatic.items() if name not in names})

@@ -31,7 +31,10 @@ class HookedTask(DjangoTask):  # type: ignore[misc]
         super().add_around(attr, around)
 
     def signature_from_request(self, *args: Any, forced_options: dict[str, Any] | None = None, **options: Any) -> Any:
-        """:param forced_options: options that count, whatever Celery or the backoff of a base class has chosen."""
+        """:param forced_options: options that override those of Celery and of a base class's backoff.
+
+        ``IdempotentTask`` passes them with each retry, so None means that this signature is not for a retry.
+        """
         signature = super().signature_from_request(*args, **options | (forced_options or {}))
         if forced_options is None and (headers := signature.options.get("headers")):
             signature.options["headers"] = self._pass_on(headers)
@@ -89,7 +92,10 @@ def read_eta(eta: datetime | str) -> datetime:
 
 
 class Ignoring(int):
-    """A true value for ``ignore_result`` that can be told from a ``True`` that the project has set."""
+    """Passed as ``ignore_result`` while a message is only built, so that Celery does not subscribe to the result.
+
+    It is true, but can be told from the project's own ``True``, and is replaced by the project's value afterwards.
+    """
 
 
 class RecordingProducer(Producer):
@@ -116,7 +122,7 @@ class RecordingProducer(Producer):
         if not self._has_returned:
             self.published.append(arguments)
             return
-        # A base class has put the call off, so nobody would read this message from the list.
+        # A base class publishes after apply_async() has returned, as in on_commit. Nobody reads the list any more.
         with self._task.app.producer_or_acquire() as producer:
             producer.publish(**arguments)
 
@@ -176,7 +182,7 @@ def is_refusal(error: Exception, exchange: str) -> bool:
     is_of_redis = any(
         each.__module__ == "redis.exceptions" and each.__name__ == "ResponseError" for each in type(error).__mro__
     )
-    # The broker or a queue is full. An exchange may have passed the message to another queue, though.
+    # The broker or a queue is full. With a named exchange, that proves nothing: another queue may have the message.
     return not exchange and (is_of_redis or isinstance(error, MessageNacked))
 
 

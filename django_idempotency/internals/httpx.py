@@ -19,7 +19,7 @@ def find_retried_request(error: Exception) -> Request | None:
 
 
 def can_repeat_body(request: Request) -> bool:
-    """httpx refuses only a generator that it has used. Of any other iterator or file, it sends what is left."""
+    """Return whether a second send would have the whole body. httpx silently sends only the rest of a used file."""
     stream = request.stream
     if isinstance(stream, ByteStream):
         return True

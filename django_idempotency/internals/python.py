@@ -1,7 +1,7 @@
-"""Closures and compiled code.
+"""Look into closures and compiled code, to find out which decorators are around a view.
 
-A replay must not skip a decorator that checks access. Without ``functools.wraps``, only its closure leads to the view;
-with it, only its globals say whose it is.
+A replay must not skip a decorator that checks access. A *layer* is the wrapper that one decorator has made. Without
+``functools.wraps``, only its closure leads to the view. With it, only its globals say which package it comes from.
 """
 
 from __future__ import annotations

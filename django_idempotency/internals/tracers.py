@@ -1,4 +1,7 @@
-"""The layers that tracers put around views. They check no access, and often exist only in production."""
+"""Recognise the wrappers, or *layers*, that tracing packages such as Sentry and Datadog put around views.
+
+They check no access, and often exist only in production.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from .django.decorators import with_view_inside
 from .python import closure_of, defining_module, wrapper_of
 
 TRACERS = ("ddtrace.", "elasticapm.", "newrelic.api.", "newrelic.hooks.", "opentelemetry.", "sentry_sdk.")
-"""The modules that hold the code of their wrappers. That a layer is made with wrapt says nothing about what it does."""
+"""The modules that define these wrappers. wrapt is not among them, because a check of access may use it too."""
 
 
 def is_tracer(layer: Any) -> bool:

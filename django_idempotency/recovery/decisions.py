@@ -1,7 +1,8 @@
 """Carry out what a person decided about a claim: release it, answer it or its call, or sweep it now.
 
-The decision holds only for the claim as that person saw it. If its owner, a sweeper or somebody else has touched it
-since, or a lease is live, the decision is refused. The note of who decided, and why, commits in the same transaction.
+``seen`` is the version of the claim that the person was shown. If its owner, a sweeper or somebody else has touched the
+claim since, or a lease is live, the decision is refused. ``note`` is the caller's function that records who decided,
+and why. It runs in the transaction of the decision.
 """
 
 from __future__ import annotations
@@ -79,7 +80,6 @@ def release_by_person(
 ) -> None:
     """Free the key. The next request under it runs from the beginning.
 
-    :param note: records who decided, and why, in the same transaction.
     :param whatever_happened: release the key even if an operation has begun. The next run sends its calls under the
         same derived keys.
     :raises Refused: nothing was released.
@@ -100,7 +100,6 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
 
     The body is stored as the operation stores its own. Without an operation, the settings decide, and not the view.
 
-    :param note: records who decided, and why, in the same transaction.
     :param status: one of STATUSES.
     :param data: the body, as JSON. Ignored if the status has no body.
     :raises Refused: nothing was recorded. :raises NotStorable: ``data`` is not JSON.
@@ -124,7 +123,6 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
 def sweep_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]) -> SweptClaim:
     """Sweep the claim now, even if it needs review and no sweeper would take it over.
 
-    :param note: records who decided, and why, in the transaction of the take-over.
     :raises Refused: the claim was not swept.
     """
     load_operations()  # first, so that an error in the import changes nothing
@@ -142,7 +140,6 @@ def answer_by_person(
 ) -> SweptClaim:
     """Record the outcome of the open call, as ``answer_call`` does, and continue the operation.
 
-    :param note: records who decided, and why, in the transaction of the answer.
     :raises Refused: nothing was recorded.
     :raises ResultRejected: the answer was taken back. The message has the error of the operation.
     """
@@ -156,7 +153,7 @@ def answer_by_person(
     logger.warning("%s: a person has answered its call.", seen.id)
     shield_coroutines()
     swept = sweep_claim(store, record)
-    # After a change of the code, the operation has not come to the result, and a sweeper with other code may.
+    # If the deployed code does not fit the record, the answer is not at fault. Keep it for a sweeper with other code.
     if swept.outcome is SweepOutcome.FINISHED or _find_cause(swept) is Cause.CODE_CHANGED:
         return swept
     if _take_answer_back(store, before, record, swept):
@@ -178,7 +175,7 @@ def find_rejection(alias: str, seen: ClaimVersion) -> str | None:
 
 
 def _derive_token(seen: ClaimVersion) -> UUID:
-    """Return the owner token by which an answer is recognised later. A version is taken over once, so it is unique."""
+    """Return an owner token that ``find_rejection`` can compute again. It is unique: a version is taken over once."""
     return uuid5(seen.owner_token, "answer")
 
 

@@ -74,7 +74,9 @@ def _answer(
             return False
         if only_if is not None and not only_if(cast("RecordWithCall", seen)):
             return False
-        # The lease of a held claim only leaves time for the call to arrive. A retry that runs just now loses the key.
+        # A held claim counts as not running even with a live lease, which only gives its call time to arrive. If a
+        # retry is at work on it just now, that retry loses the key. A running owner instead recognises the token that
+        # is derived from its own, and continues with our answer.
         is_running = seen.held_reason is None and (seen.lease_left or 0.0) > 0
         token = token_after_answer(seen.owner_token) if is_running else uuid4()
         with transaction.atomic(using=store.alias):
@@ -116,7 +118,8 @@ def record_answer(store: Store, record: Record, key: str, outcome: Happened) -> 
     result = as_stored(outcome.result, f"the answer to the call {call.name!r}")
     progress = record.progress.with_step(call.with_answer(result, declined=outcome.declined))
     lease = max(record.lease_left or 0.0, current().LEASE.total_seconds())
-    # Not durable, which would limit the caller's transaction. The next step is, and comes later in the server's log.
+    # durable=True would impose our limits on the caller's transaction. The operation's next step is durable, and
+    # since it comes later in the database's write-ahead log, it makes this write durable too.
     if not store.advance(record.id, record.owner_token, progress, lease=lease, stale_after=0.0, durable=False):
         return None
     return replace(record, progress=progress, held_reason=None, needs_review=False)

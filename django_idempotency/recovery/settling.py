@@ -1,9 +1,10 @@
 """Settle one claim that this process has taken over: release it, finish its operation, or hold it.
 
-To *hold* a claim is to keep it unfinished, with a reason. With ``sweep_after=None``, it waits for a person.
-``claim.sealed`` is the response once it is stored. ``claim.doubt`` is the error of a call that is still open.
+A claim without recorded progress is released. Otherwise its operation runs again, from its last recorded step. If that
+fails, the claim is *held*: it stays unfinished, with a reason, and the next sweep of it comes after ``sweep_after``
+seconds. With ``sweep_after=None``, it waits for a person.
 
-The ``resolver`` of an operation asks the other system, outside any transaction (``operations.resolving``).
+``claim.sealed`` is the response once it is stored. ``claim.doubt`` is the error of a call that has no answer.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _HOUR = 3600.0
 _FIRST_PAUSE = 30.0
 _LONGEST_PAUSE = _HOUR
 
-# So many sweeps of one claim take about that long, with the pauses between them.
+# How often one claim is swept in about an hour and in about a day, as its pauses double up to the longest.
 _SWEEPS_IN_AN_HOUR = 8
 _SWEEPS_IN_A_DAY = 30
 
@@ -109,6 +110,7 @@ def sweep_next(alias: str, take: Callable[[UUID], Record | None], time_limit: Ti
 
 
 def _hold_unread(store: Store, token: UUID, error: Exception) -> SweptClaim | None:
+    """Hold a claim whose record could not be read. Its id is unknown, so it is found by the sweeper's token."""
     reason = Reason(
         f"the record cannot be read or resolved ({describe(error)}): another version of the package may have written "
         "it, or the settings do not fit its operation",
@@ -159,7 +161,7 @@ def sweep_claim(store: Store, record: Record, time_limit: TimeLimit | None = Non
 
 
 def _find_reply(claim: PhasedClaim, record: Record, error: Exception | None) -> SystemReply:
-    """Return what the sweep of a claim has shown. If it has called several systems, one failure decides."""
+    """Return whether the other system has answered this sweep. If several were called, one failure decides."""
     if claim.progress is None or isinstance(error, OutOfTime):
         return SystemReply.INCONCLUSIVE
     if _find_refusal(claim, error):
@@ -201,7 +203,7 @@ def _limit_killed_sweeps(store: Store, claim: PhasedClaim, record: Record, defin
     killed = read_killed_sweeps(record.held_reason)
     if killed >= _MOST_KILLED:
         raise KilledSweepers("three sweepers in a row were killed here, perhaps by a limit on memory or time")
-    if record.sweeps >= _SWEEPS_IN_AN_HOUR:  # Most claims are resolved before, and need no further statement.
+    if record.sweeps >= _SWEEPS_IN_AN_HOUR:  # Counting costs a write, and most claims are settled before this.
         pause = min(_pause_after(record.sweeps), _find_time_left(claim, definition))
         text = f"a sweeper took over {locate(record.progress)}, and is still at work or was killed"
         reason = note_killed_sweeps(text, killed + 1)
@@ -223,7 +225,7 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     error = claim.review_if_cut_off(error, record.attempts) or error
     if isinstance(error, NeedsReview):
         return _leave_to_person(claim, error)
-    if isinstance(claim.doubt, UnexecutedCall):
+    if isinstance(claim.doubt, UnexecutedCall):  # The system was down or busy, so the call has had no effect.
         claim.back_off(claim.doubt)
         return SweepOutcome.POSTPONED
     sweeps = _count_failed_sweeps(record)
@@ -243,7 +245,8 @@ def _postpone(claim: PhasedClaim, error: Exception, sweeps: int, time_left: floa
     retry_after = _find_retry_after(claim, error)
     pause = min(retry_after or _pause_after(sweeps), time_left)
     if retry_after and pause > claim.row.lease:
-        claim.end_lease_in(pause)  # A pause can be ended early, and does not keep a retry away.
+        # The system has asked us to wait. Only a lease ensures that: a pause may end early, and a retry ignores it.
+        claim.end_lease_in(pause)
     claim.hold(claim.explain(error), sweep_after=pause, cause=_if_unexpected(error))
     return SweepOutcome.POSTPONED
 
@@ -270,7 +273,7 @@ def _has_lasted(record: Record, reason: Reason, sweeps: int) -> bool:
     else:
         least_sweeps, least_age = _SWEEPS_IN_A_DAY, 22 * _HOUR  # a little less than their full pauses take
     if waits_for_answer(record) and record.age < least_age:
-        return False  # Its pauses may have ended early.
+        return False  # Such a claim can be swept ahead of time, so many sweeps do not prove a long failure.
     return sweeps >= least_sweeps
 
 
@@ -297,6 +300,8 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
     if record.mode is IdempotencyMode.ATOMIC:
         raise NeedsReview("an ATOMIC claim was committed without its outcome: something in the view commits by itself")
     if record.scope == SLOT_SCOPE and record.held_reason:
+        # This claim is no request. It marks a row that a view with If-Match was changing when its worker died, and
+        # held_reason names that row. Raise the row's version, so that its old ETag no longer matches.
         raise_version_of_mark(record.held_reason)
     if record.progress is None:
         if not claim.store.release(record.id, claim.row.owner_token):
@@ -325,7 +330,7 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
 
 
 def build_claim(store: Store, record: Record) -> PhasedClaim:
-    """Return a claim that this process has taken over, with the terms of its operation and its view."""
+    """Return a claim that this process has taken over, with the policy of its operation and its view."""
     policy = _restore_policy(record)
     row = ClaimRow(
         id=record.id,
@@ -346,7 +351,7 @@ def build_claim(store: Store, record: Record) -> PhasedClaim:
 
 
 def _restore_policy(record: Record) -> ResolvedPolicy:
-    """Return the policy of the operation, with what the record has kept of the policy of its view."""
+    """Return the policy of the operation, with ``terms``: the options of its view's policy that the record has kept."""
     definition = definition_of(record)
     # Without an operation, nobody knows the policy here. The record must not expire before that of the view would.
     unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)

@@ -13,7 +13,7 @@ from ..core.contexts import contextmanager
 from ..failpoints import FailpointReached
 from .lost_answers import AnswerLost
 
-# These messages carry no exception.
+# Provoked failures that are logged without an exception, and so are recognised by these words.
 _PROVOKED = (FailpointReached.__name__, "is taken over: its lease expired")
 
 

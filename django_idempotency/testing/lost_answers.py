@@ -1,4 +1,9 @@
-"""Lose the first answer to each call of an operation, watch the second send, and check the resolver."""
+"""Check for ``RetrySafety`` that each call of an operation survives a time-out.
+
+The first send of a call reaches the test's fake of the other system, but its answer is thrown away. The retry sends the
+call again, which must have no second effect. The resolver, the project's function that asks the other system about a
+call, is checked too: it must not find the call before it is sent, and must find it afterwards.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ class _Send:
     answer: Happened
     has_effect: bool
     is_counted: bool
-    """By ``effects`` or by ``outside``. The latter may count requests, and not what they do."""
+    """Whether ``effects`` or ``outside`` has risen. That proves no effect: ``outside`` may count mere requests."""
 
 
 class LostAnswers:
@@ -50,10 +55,11 @@ class LostAnswers:
         """The calls whose result has come from their resolver."""
         self.wrong_resolvers: dict[str, str] = {}
         self.reversible: list[str] = []
+        """The calls whose operation has a void."""
         self.error: Exception | None = None
         """The last error of a call or a resolver. The client has only got 503."""
         self.has_earlier_runs = False
-        """Whether the other system knows the request already, under another key."""
+        """Set by ``Trial`` once it sends the request under another key. A resolver may then find that earlier call."""
 
     @property
     def were_made(self) -> bool:

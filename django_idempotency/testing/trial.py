@@ -1,4 +1,8 @@
-"""The attempts of one check of ``RetrySafety``, and the advice for each fault that they show."""
+"""The attempts of one check of ``RetrySafety``, and the advice for each fault that they show.
+
+``effects`` counts what the request does, such as its charges. ``outside`` counts what the test's fakes of other systems
+receive. A *worker* is a fork of the test's process. It is killed at a *failpoint*, a named place in this package.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +94,8 @@ class Trial:
         if self.kill:
             self._kill_workers()
         outside_counts = [self._count_outside()]
-        # What a worker sends to others is not counted here. So if workers send the rest, this process fails twice.
+        # Two runs of the view in this process show whether it repeats a mail or a call. Normally, the second is the
+        # one that succeeds. With kill, a worker makes that run and its mails are not seen here, so two runs must fail.
         failures = 2 if self.kill else 1
         for _ in range(failures):
             self._fail_before_commit()
@@ -241,7 +246,8 @@ class Trial:
                 killed_at += (each.name for each in Path(folder).iterdir() if each.name not in killed_at)
                 self._note(f"the request, to a worker that is killed at {killed_at[-1]}", [None])
                 if killed_at[-1] == "before_call_started":
-                    self._fail_before_commit()  # Here, because a fake would forget what a worker has sent to it.
+                    # Make the calls in this process. What a fake remembers in a worker is lost with that worker.
+                    self._fail_before_commit()
 
     def _send_at_once(self, count: int) -> list[Any]:
         if self.kill:
@@ -352,8 +358,8 @@ _BEFORE_COMMIT = (
     "before_seal",
     "after_seal",
 )
-"""The failpoints after which a retry can always go on. Before the response to a call, it may have to wait for a
-sweeper."""
+"""The failpoints after which a retry can always go on. Those during a call are left out, because a retry may then have
+to wait for a sweeper."""
 
 
 @contextmanager

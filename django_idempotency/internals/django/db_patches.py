@@ -29,8 +29,10 @@ _ROWS_PER_CHUNK = 2000
 
 
 class Patches:
+    """The patches of one claim, and the server-side cursors that were opened while they applied."""
+
     is_ending = False
-    """Whether the transactions of the claim are about to end, or have ended."""
+    """Set by the claim before it commits or rolls back. Cursors end with that, so closing one sends no SQL any more."""
 
     _holdable_cursors: WeakSet[Any] | None = None
     """The server-side cursors that were opened outside a transaction (``WITH HOLD``)."""

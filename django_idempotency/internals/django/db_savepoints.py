@@ -16,8 +16,8 @@ class SentSavepoint:
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
-        # No open savepoint may have this id, and no hook that waits may have been registered under it. Apart from that,
-        # it is nearly always the same, because the driver caches what it knows of a statement by its text.
+        # The two counts make the id differ from those of open savepoints, and from those of pending on_commit hooks.
+        # A random id would do that too, but would defeat the driver's cache, which goes by the text of a statement.
         self._id = f"idempotency_{len(connection.savepoint_ids)}_{len(connection.run_on_commit)}"
         self.statement: str = connection.ops.savepoint_create_sql(self._id)
 

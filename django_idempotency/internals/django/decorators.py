@@ -1,4 +1,7 @@
-"""The arguments of Django's decorators, which they keep only in their closures."""
+"""The arguments of Django's decorators, which they keep only in their closures.
+
+A *layer* is the wrapper function that one decorator has put around a view.
+"""
 
 from __future__ import annotations
 

@@ -21,7 +21,8 @@ FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
 
 _CHUNK = 64 * 1024
 
-# curl calls any file a form, and the view may stream it. A real one is escaped, and is no JSON.
+# curl sends any file with the content type of a form by default, and the view may stream that file. A real form has
+# only printable ASCII without spaces, and does not begin like JSON.
 _BEGINNING_OF_FORM = re.compile(rb"(?![\[{])[!-~]+")
 
 
@@ -40,7 +41,7 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
 
 
 class _Parts:
-    """Ends after more parts than Django allows. Django does not count files without the name of a field."""
+    """The stream for the multipart parser. It fails after too many parts, since Django does not count unnamed files."""
 
     def __init__(self, request: HttpRequest, read: Callable[[int], bytes]) -> None:
         self._read = read

@@ -1,7 +1,9 @@
 """Call ``process_template_response`` and ``process_exception`` from inside a view, and keep Django from repeating them.
 
-Only the handler knows the instances of the middleware, and nothing leads from a request to its handler. New instances
-would lack what the real ones have noted about the request. A handler without such middleware stays as it is.
+These *hooks* of the middleware can change the response, so they must run before it is recorded. Only Django's handler
+knows the instances of the middleware, and nothing leads from a request to its handler. So the handler gets a
+``process_view`` that attaches the hooks to each request. New instances would lack what the real ones have noted about
+the request. A handler without such middleware stays as it is.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
 """Let the body of a request be read more than once: by authentication, for the fingerprint, and by the view.
 
-Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``view_request``
-is the request that the project's code gets. That of the REST framework may have a stream of its own.
+Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. So
+``request._stream`` goes through three stages: the server's stream, an ``_UnreadBody`` in its place, and after the first
+read a file with the whole body, the *kept* body. While ``request._read_started`` is set, Django refuses to read
+``request.body`` from the stream, so rewinding resets that flag.
+
+``view_request`` is the request that the project's code gets. That of the REST framework may have a stream of its own.
 """
 
 from __future__ import annotations
@@ -169,17 +173,18 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = is_parsed_from_stream(request)
     if isinstance(stream, _UnreadBody):
-        stream = stream.file
+        stream = stream.file  # Nobody has read the body yet. This reads it into a file.
     elif not isinstance(stream, _FILES) and isinstance(request.META.get("wsgi.input"), _KEPT):
+        # The body is kept, but a permission may have read it through a wrapper, such as a GzipFile, which cannot be
+        # rewound. Read the kept bytes behind the wrapper, and leave their position as it is.
         sent = request.META["wsgi.input"]
-        # A permission may have read through a wrapper, which cannot be rewound. So the bytes behind it are compared.
         place = sent.tell()
         found = read(sent)
         sent.seek(place)
         return found
     elif ends_early(request, stream):  # Django may have parsed the form, as its protection against CSRF does.
         raise UnreadablePostError(BROKEN_OFF)
-    elif not isinstance(stream, _FILES):
+    elif not isinstance(stream, _FILES):  # The server's stream was read before the body could be kept.
         return None
     found = read(stream)
     stream.seek(0)
@@ -225,7 +230,7 @@ def preserve_request(request: HttpRequest, view_request: Any) -> Iterator[None]:
     """
     keep_readable(request)
     unread = vars(request).get("_stream")
-    # Iterators, because reports of errors would show a dictionary with all cookies and headers.
+    # Saved as iterators: an error report shows local variables, and a dictionary would reveal cookies and headers.
     before = [(each, iter(vars(each).copy().items())) for each in (request, view_request) if each is not None]
     try:
         yield

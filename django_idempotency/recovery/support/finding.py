@@ -98,7 +98,7 @@ class Search:
 
     @cached_property
     def _ids_with_call(self) -> set[UUID]:
-        """The claims in flight with this derived key. That of a phase may have been sent as a reference."""
+        """The claims in flight that have the typed key as a derived key, which another system may have shown."""
         typed = {each for each in self._typed_ids() if looks_derived(str(each))}
         if not typed:
             return set()

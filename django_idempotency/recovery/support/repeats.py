@@ -1,6 +1,7 @@
 """Find what else a caller has sent to an endpoint: a client that makes a new key for its retry pays twice.
 
-That retry may be an equal request. With a new card token it is another one, and only its time gives it away.
+The *repeats* of a record are the records that may be such a retry. One kind has an equal fingerprint. The other kind
+differs, for example by a new card token, but was sent close in time and was not refused.
 """
 
 from __future__ import annotations
@@ -122,7 +123,10 @@ def _select(record: Any, records: QuerySet[IdempotencyKey]) -> Any:
 
 
 def _is_comparable(record: Any, webhooks: set[str]) -> bool:
-    """Only clients make keys. Events and converted records may differ although their fingerprints are equal."""
+    """Return whether a client chose the record's key, and an equal fingerprint means an equal request.
+
+    That rules out functions (``:RUN``), requests without a key, webhooks, and converted records.
+    """
     endpoint = unquote(endpoint_of(record.scope))
     is_of_client = not endpoint.endswith(":RUN") and not record.scope.startswith(f"{WITHOUT_KEY} ")
     return is_of_client and endpoint not in webhooks and record.fingerprint_scheme >= PLAIN_SCHEME
