@@ -116,6 +116,7 @@ class PhasedClaim(Claim):
     _has_lost_connection = False
     _stale_after = 0.0
     _is_durable = True
+    """False inside a ``TestCase``, where the transaction of a phase is only a savepoint."""
 
     taken_over: Record | None = None
     """The record as it was when this attempt took it over."""
@@ -266,7 +267,7 @@ class PhasedClaim(Claim):
 
     @contextmanager
     def _transaction(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
-        """Run a step in its transaction, for whose COMMIT the tasks wait that it starts after a write."""
+        """Run a step in its transaction. A Celery task that the step starts after a write waits for the COMMIT."""
         self.handled_before_phase = sys.exc_info()[1]
         try:
             with self._committing(what, is_recorded):

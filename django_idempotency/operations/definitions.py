@@ -14,7 +14,7 @@ from ..core.progress import Progress, Step
 from ..core.states import Record
 
 DOWNSTREAM_RETENTION = timedelta(hours=24)
-"""The default. An operation that declares nothing about another system is not taken to mean it."""
+"""The default. It does not prolong the record of an operation that declares nothing about the other system."""
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ class CallOptions:
     retention: timedelta
     give_up_after: timedelta
     resends_first: bool = False
-    """The function of the call looks it up if a replay does not settle it. So a resend needs no resolver."""
+    """Send an open call again without asking the resolver first. Stripe's calls set it, and search by themselves."""
     shorten_wait: Callable[[Any], timedelta | None] | None = None
     """Gets the result of the latest ``NotExecuted``, and may return a time that replaces ``give_up_after``."""
 

@@ -1,4 +1,8 @@
-"""Where an operation continues in ``preconditions``, if an action of ``PreconditionMixin`` has started it."""
+"""Where an operation continues in ``preconditions``, if an action of ``PreconditionMixin`` has started it.
+
+For example, the action "pay" checks ``If-Match`` for an order. Its operation then reserves the order's row, so that no
+second payment can begin, and the version of the row rises when the operation has finished.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ class ReservableRow(Protocol):
 
 
 action_row: ContextVar[ReservableRow | None] = ContextVar("django_idempotency_action_row", default=None)
-"""The running action sets it."""
+"""The row that the running extra action has loaded. ``RunningAction`` sets it, and it is None outside an action."""
 
 
 def note_reservation(record_id: UUID) -> dict[str, Any]:

@@ -52,4 +52,6 @@ def require_room_for_results(parameters: Mapping[str, Any], alias: str) -> None:
     for name, value in document.items():
         if isinstance(value, dict | list) and is_too_deep([json.dumps(value).encode()], DEEPEST_PARAMETER):
             raise BeyondLimit(f"parameters.{name[:40]}", f"is nested more than {DEEPEST_PARAMETER} deep")
+    # On MariaDB and MySQL, the parameters and the results of all steps must fit into one statement together. A result
+    # often repeats the parameters, and cannot be refused once its call is made, so most of the room is left to results.
     require_room_in_packet(connections[alias], document, "parameters", share=0.25)

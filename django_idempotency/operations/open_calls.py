@@ -1,4 +1,7 @@
-"""What happens to a call that has no answer. A retry and a sweeper both follow these rules."""
+"""What happens to a call that has no answer. A retry and a sweeper both follow these rules.
+
+Such a call is *open*. The project's *resolver* may ask the other system about it, and its *void* may reverse it.
+"""
 
 from __future__ import annotations
 

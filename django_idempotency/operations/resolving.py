@@ -50,7 +50,7 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
     is_early = is_retry and now - (call.started_at or 0.0) < definition.stale_after.total_seconds()
     if isinstance(found, Happened) and found.declined and is_early and options.takes_keys:
-        # A resolver may count on stale_after having passed.
+        # A resolver may infer a refusal from finding nothing, which is safe only after stale_after has passed.
         found = NotKnownYet(f"{name_step(call)} may still arrive")
     if isinstance(found, Happened):
         claim.record_call(_with_answer(call, found), progress)

@@ -2,6 +2,8 @@
 
 A second run, by a retry or a sweeper, takes the same way. Recorded steps return their recorded results, and the run
 goes on from the first step that is not recorded.
+
+A run is *compensating* if it runs the operation's ``void``, the function that reverses a call with an unknown outcome.
 """
 
 from __future__ import annotations
@@ -342,7 +344,10 @@ class Op:
 
 
 def require_known_path(claim: PhasedClaim, definition: Definition, progress: Progress) -> None:
-    """Keep the resolver and the void of older code away from a patched run. They would look for the wrong calls."""
+    """Refuse a record that took an ``op.patched()`` branch which this code lacks, as during a rolling deployment.
+
+    The resolver and the void of this code would look for the wrong calls.
+    """
     if progress.patches:
         Op(claim, definition, progress, compensating=False)._require_known_path()  # noqa: SLF001 - not for projects
 

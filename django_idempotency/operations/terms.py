@@ -1,4 +1,8 @@
-"""How the answer of an operation is kept. Its view may declare that, or the operation itself."""
+"""The *terms* of an operation: what its first run stores in the record, so that a sweeper can finish it alike.
+
+Three terms say how the answer is kept. Both the view and the operation may declare them, and a sweeper has no view.
+The other terms are the constants below.
+"""
 
 from __future__ import annotations
 

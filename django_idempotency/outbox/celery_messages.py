@@ -18,12 +18,13 @@ Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
 
 COPY_HEADER = "idempotency_copy"
-"""It has the ``expected_at`` of the row, by which a worker can tell that another one has reported since."""
+"""Marks a message that a sweep has sent again. Its value is the ``expected_at`` of the task's row at that time. If the
+row has another value now, a worker has reported on the task since, and the copy is dropped."""
 
 KEPT_HEADER = "idempotency_kept"
-"""It says that a row stays until the task is done, and has ``captured_at`` under the id of the task.
+"""Tells the worker that the task's row stays in the outbox until it is done. Its value is ``{task id: captured_at}``.
 
-With 0 instead, the worker reports on the message, but runs it even without a row.
+A worker drops an old message whose row is gone. With 0 in place of the time, it runs the message all the same.
 """
 
 _SHORT_QUEUE = 10

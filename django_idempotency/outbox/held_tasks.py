@@ -1,4 +1,4 @@
-"""The Celery messages that wait for one COMMIT.
+"""The Celery messages that wait for one COMMIT, because ``delay()`` was called after a write under a claim.
 
 Each is a hook of ``on_commit``, so that Django drops it with a savepoint that is rolled back. Their rows are written
 together, just before the COMMIT: the call may come from an event loop, or in a transaction that is broken.
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("django_idempotency")
 
 _POLLING_LOOKS, _POLLING_SECONDS = 3, 0.05
-"""Whoever reads the state of a task so often, and for so long, waits for it. One look, as for a 202, does not."""
+"""A view that reads the state of a task this often, and for this long, is waiting for it, so it must be sent now."""
 
 
 @dataclass(eq=False)
@@ -48,6 +48,7 @@ class HeldTask:
     call: HeldCall
     patience: Patience
     survives_rollback: bool
+    """True if ``delay()`` was called in an ``except`` block, as for an alert. It is then sent even after a rollback."""
     row: StagedTask | None = None
     """None until it is written."""
     has_left: bool = False
@@ -111,6 +112,7 @@ class HeldTasks:
         self._tasks: list[HeldTask] = []
         self._patience = Patience()
         self._handled_at_commit: BaseException | None = None
+        """The exception that was already being handled before the COMMIT, and so is no failure of the COMMIT."""
 
     def add(self, call: HeldCall, *, survives_rollback: bool) -> None:
         task = HeldTask(self._alias, call, self._patience, survives_rollback)

@@ -91,7 +91,10 @@ def _must_wait(claims: list[Claim]) -> bool:
 
 
 def _is_in_except_block(claim: Claim) -> bool:
-    """A block around the whole function or phase does not count. That of a compensation is run again if it fails."""
+    """Return whether the task is started in an ``except`` block, and so must be sent even after a rollback.
+
+    A block around the whole function or phase does not count: if that fails, its retry starts the task again.
+    """
     error = sys.exc_info()[1]
     while error is not None and is_caught_by_orm(error):
         error = error.__context__

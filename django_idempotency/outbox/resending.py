@@ -35,8 +35,8 @@ class _Copy(NamedTuple):
 def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
     """Send copies, and count ``tasks_resent``. Call this once in a sweep.
 
-    An overdue message may just wait in a long queue. So unless its queue is short, a task gets only one copy: that of
-    the message which is overdue the longest, and so the most likely to be lost.
+    An overdue message may just wait in a long queue. So unless the queue is short, only one message is sent again for
+    each task name: the one that is overdue the longest, and so the most likely to be lost.
     """
     if not staged_tasks.has_any(alias):
         return Counter()

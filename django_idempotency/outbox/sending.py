@@ -1,4 +1,14 @@
-"""Send staged tasks: each one after its COMMIT, and in a sweep those that are left."""
+"""Send staged tasks: each one after its COMMIT, and in a sweep those that are left.
+
+A task is a row of ``StagedTask``, which is read as one of three kinds of message:
+
+- A ``Message`` comes from ``stage()``, and is sent until its queue confirms it, so it may arrive twice. Its ``broker``
+  is None if it needs none, like an eager task of Celery. The current thread then sends it, without a time limit.
+- An ``UnbuiltMessage`` has only the arguments of a staged Celery task. Its class overrides ``apply_async()``, say to
+  take a lock, so that method could not run before the COMMIT. It is called now, and builds a ``Message``.
+- A ``HeldMessage`` comes from a plain ``delay()`` that was held back until the COMMIT. Its task may not be safe to run
+  twice, so it goes through ``send_once``.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +49,7 @@ _avoided_until: dict[object, float] = {}
 """Requests leave an unreachable broker to the sweep for a while. If each waited, they would take all workers."""
 
 Attempts = dict[StagedTask, Exception | None]
+"""The error of each task that was tried, or None if it was sent."""
 
 
 @dataclass
@@ -63,7 +74,8 @@ def send_committed(alias: str, row: StagedTask, patience: Patience, held: HeldMe
         message = _take_and_build(alias, row, stored) if isinstance(stored, UnbuiltMessage) else stored
         if message is None:
             return
-        # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
+        # An open transaction means that a TestCase is running the on_commit hooks. Send in this thread then, because
+        # the test would not roll back what another thread writes.
         if isinstance(message, Message) and (message.broker is None or connections[alias].in_atomic_block):
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
@@ -97,7 +109,8 @@ def _send_to_broker(alias: str, row: StagedTask, message: Message | HeldMessage,
 
 def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message | None:
     """Return the message of a call that this thread has staged, or None if it is left to a sweeper."""
-    # If a sweeper built it too, a base class could drop that call as a duplicate, and the sweeper would delete the row.
+    # Take the row first, so that no sweeper calls apply_async() too. A task class that drops duplicate calls would
+    # publish nothing for the sweeper, which would then delete the row as sent.
     if not staged_tasks.take_due(alias, own=[row.pk]):
         return None
     try:
@@ -198,6 +211,7 @@ def _send_held(alias: str, messages: dict[StagedTask, HeldMessage]) -> Attempts:
 
 
 def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message]) -> None:
+    """Delete the rows that were sent, and keep those that failed. With ``resend_after``, a row waits for its worker."""
     if confirmed := [row for row, error in attempts.items() if error is None]:
         hit_failpoint("after_sent")
         staged_tasks.delete(alias, [row for row in confirmed if not messages[row].resending])

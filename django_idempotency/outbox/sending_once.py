@@ -1,7 +1,8 @@
 """Send a held message so that no crash, and no other sender, sends it a second time.
 
-A row is marked as taken before its message is published, and deleted afterwards. So a row that stays taken is in doubt.
-The mark is in ``kind``, which sweepers of format 7 leave alone.
+A held message is that of a plain ``delay()``, which has waited for the COMMIT. The ``kind`` of its row changes from
+``CELERY_HELD`` to ``CELERY_TAKEN`` before it is published, and the row is deleted afterwards. So a row that stays taken
+may have been sent. It is sent again only if ``@once`` would recognise a second delivery (``may_repeat``).
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def send_once(alias: str, row: StagedTask, held: HeldMessage, seconds: float) ->
     if row.kind == CELERY_TAKEN and not held.may_repeat:
         _give_up(alias, row, held)
         return MayBeSent()
-    # First, so that a crash while the broker is down leaves nothing in doubt.
+    # Connect before the row is marked as taken, so that a crash while the broker is down leaves nothing in doubt.
     [error] = send_within(seconds, [Message(held.connect, held.broker)])
     if error is not None:
         _keep(alias, row, error)
@@ -58,7 +59,10 @@ def send_unstored(held: HeldMessage, seconds: float) -> Exception | None:
 def _send_and_record(
     held: HeldMessage, seconds: float, record: Callable[[Exception | None], None], if_late: Exception
 ) -> Exception | None:
-    """If the broker is slow, the sending thread records the outcome later. So a late confirmation is no doubt."""
+    """Send in another thread, and record the outcome. After ``seconds``, return ``if_late`` and let that thread record.
+
+    Each thread tries to acquire ``first`` when it is done sending or waiting. The one that comes second records.
+    """
     outcomes: list[Exception | None] = []
     first = Lock()
 

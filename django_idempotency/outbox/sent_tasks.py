@@ -1,4 +1,8 @@
-"""Staged tasks that are sent, and stay until a worker has run them."""
+"""The rows of staged tasks with ``resend_after``, which stay after they are sent, until a worker has run them.
+
+A worker *reports* on a task by changing or deleting its row. If no report comes by ``resend_at``, the message may be
+lost, and a sweep sends a *copy* of it. Meanwhile ``due_at`` is ``NEVER``, so that the row is not taken for unsent.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,7 @@ def expect(rows: Tasks, *, countdown: float, pause: float) -> int:
 
 
 def _never_due() -> Greatest:
-    """Keep ``_TAKEN_OVER``. Sweepers up to format 5 would send and delete a row that is due."""
+    """Return ``NEVER``, or ``_TAKEN_OVER`` for a row that already has that later time."""
     return Greatest("due_at", Value(as_kept(NEVER)))
 
 

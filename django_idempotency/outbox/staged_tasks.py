@@ -1,4 +1,8 @@
-"""The table of the outbox. All times are by the clock of the database, and no lock is held while a task is sent."""
+"""The table of the outbox. All times are by the clock of the database, and no lock is held while a task is sent.
+
+Instead, a sender *takes* a row by moving its ``due_at`` into the future, which hides it from sweepers until then.
+Adding or taking rows also notes in ``primaries`` whether PostgreSQL has a synchronous standby that senders wait for.
+"""
 
 from __future__ import annotations
 

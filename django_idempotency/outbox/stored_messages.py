@@ -17,13 +17,13 @@ from .queues.base import HeldMessage, Message, UnbuiltMessage
 
 
 def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
-    """A task that the project has staged must be sent even if SECRET_KEY is replaced, so that never encrypts it."""
+    """Encrypt only with ``ENCRYPTION_KEYS``, because a staged task must still be sent after SECRET_KEY is replaced."""
     message = schemas + b"\n" + packed
     return encrypt(message, bound_to=str(staged_id)) if current().ENCRYPTION_KEYS else message
 
 
 def encode_held_message(packed: bytes, staged_id: UUID) -> bytes:
-    """Nobody has asked to store it, and it may carry a token. It is finished, so its sender needs no tenant."""
+    """Always encrypt: the caller of ``delay()`` expects no row, and may pass a token. Sending it needs no tenant."""
     return encrypt(b"{}\n" + packed, bound_to=str(staged_id))
 
 
@@ -43,7 +43,7 @@ def read_message(row: StagedTask) -> Message | UnbuiltMessage | HeldMessage:
 def build_and_save_message(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message:
     """Replace a stored call with its message. The caller must have taken the row with ``take_due()``.
 
-    A message is built only once, since a base class of the task may drop a second call as a duplicate.
+    A message is built only once, since the task's own ``apply_async()`` may drop a second call as a duplicate.
     """
     schemas, _ = _decode_message(row)
     row.kind, packed = call_in_schemas(schemas, unbuilt.build)

@@ -67,9 +67,9 @@ class PreconditionMixin(_Base):
     create_by_put = False
     detect_changes = True
 
-    _is_changing = False
-    _has_changed = False
-    _has_loaded_another = False
+    _is_changing = False  # The handler of a PUT, PATCH or DELETE is running.
+    _has_changed = False  # The request may have changed the object that it shows, so the response needs its new tag.
+    _has_loaded_another = False  # An extra action has loaded an object of one model, and shows none of that model.
     _last_serializer: Any = None
     _running_action: RunningAction | None = None
     _as_loaded: tuple[Model, dict[str, str]] | None = None

@@ -29,16 +29,18 @@ class WatchedRow:
     has_written = False
     """Whether this thread has written to any table of the project."""
     compares = True
+    """Whether to look for changes of the row. ``RunningAction`` sets it to the view's ``detect_changes``."""
 
     def __init__(self, reservation: Reservation) -> None:
         self.reservation = reservation
         self._connection = connections[reservation.alias]
         self._children = _find_child_tables(reservation.table)
         self._contents: dict[int, object] = {}
-        """For each version, what a client may have read with it first."""
+        """The columns of the row when each version was first read. If they differ later, the version must rise."""
         self._spent: set[int | None] = set()
         """The versions that the row must not keep, even if it looks unchanged."""
         self._noted: int | None = None
+        """The version that was last read before a write."""
         self._noted_in: list[Any] = []
         """The outermost block in which that version was read. Nobody sees what it writes before it ends."""
         self._is_own_statement = False
@@ -61,6 +63,7 @@ class WatchedRow:
         """Called before each write to a table of the project. A subclass may refuse it."""
 
     def spend(self, version: int | None) -> None:
+        """Make the row leave this version even if no column changes, so that its tag cannot be used again."""
         self._spent.add(version)
 
     def find_outdated_version(self, *, even_unchanged: bool = True) -> int | None:
@@ -128,7 +131,7 @@ class WatchedRow:
 
 
 def _has_effect(sql: str) -> bool:
-    """A staged task is in a table of this package, but it may pay as well as a write may."""
+    """Writes to bookkeeping tables do not count, except for a staged task, which may make a payment later."""
     tables = statements.find_all_tables(sql)
     return "idempotency_staged_task" in tables or not all(map(statements.is_bookkeeping, tables))
 

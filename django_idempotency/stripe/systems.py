@@ -1,4 +1,8 @@
-"""Stripe as the systems of an operation: send a call, look it up, and answer it by an event."""
+"""Stripe as the systems of an operation: send a call, look it up, and answer it by an event.
+
+A call whose response is lost stays *open*. It is settled by sending it again under the same key, by searching Stripe
+for the object that it has created, or by the webhook event that contains its result.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,8 @@ _RETENTION = timedelta(hours=24)
 _KEEP_TRYING_FOR = timedelta(days=365)
 
 _FORBIDDEN_REFUND_ENDS_AFTER = timedelta(minutes=5)
-"""Long enough for the rotation of an API key. Later, staff refund by hand, which a mended key would double."""
+"""How long a refund is retried after a 401 or 403. That is enough for the rotation of an API key. If it went on, staff
+might refund by hand, and the customer would get a second refund once the key is corrected."""
 
 
 class Stripe:
@@ -112,7 +117,9 @@ class Stripe:
         account = _record_account(op, name, stripe_account)
         event_type = find_answering_event(method, arguments)
         if event_type:
-            # Unlike a phase, a patch is recorded with the call, and fits the records that were begun without it.
+            # A webhook sees only the record, so the record must say which type of event answers this call.
+            # op.patched() is used here just to store that text with the call. A phase could store it too, but would
+            # be a new step, which does not fit the records of operations that are already in flight.
             op.patched(_name_patch(name, event_type))
 
         def send(key: str) -> Any:
@@ -130,7 +137,8 @@ class Stripe:
                 raise
 
         system = self._other_calls
-        if keep_trying and op.patched(f"{name}: keeps trying"):  # A call that has begun must keep its system.
+        # op.patched() is False for a call that was first sent without keep_trying, and must keep its system.
+        if keep_trying and op.patched(f"{name}: keeps trying"):
             system = self._owed_calls
         return dict(op.call(name, send, system=system))
 
@@ -199,7 +207,7 @@ class StripeResource(System):
         self._service = service
 
     def complete(self, defaults: CallOptions) -> CallOptions:
-        # A replay takes one request, and a look-up on a busy account many.
+        # Resend before asking the resolver: that takes one request, and a search of a busy account takes many.
         return replace(super().complete(defaults), resends_first=True)
 
     def create(
@@ -293,6 +301,7 @@ def _request_options(account: str | None) -> dict[str, Any]:
 
 
 def _name_patch(call: str, event_type: str) -> str:
+    """Return the text by which the record of a call says which type of event has its result."""
     return f"{call}: answered by {event_type}"
 
 

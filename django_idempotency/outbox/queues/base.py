@@ -36,6 +36,8 @@ class Resending:
 
 @dataclass(frozen=True)
 class Message:
+    """The message of a staged task. It may be sent again until its queue confirms it."""
+
     send: Callable[[Producers], object]
     """Returns when the queue has confirmed it."""
     broker: object
@@ -47,7 +49,7 @@ class Message:
 
 @dataclass(frozen=True)
 class HeldMessage:
-    """A message that must not be sent twice."""
+    """The message of a plain ``delay()`` that has waited for the COMMIT. Its task may not be safe to run twice."""
 
     connect: Callable[[Producers], object]
     send: Callable[[Producers], object]
@@ -60,6 +62,8 @@ class HeldMessage:
 
 @dataclass(frozen=True)
 class UnbuiltMessage:
+    """A staged call of a Celery task whose ``apply_async()`` could not run before the COMMIT."""
+
     build: Callable[[], tuple[str, bytes]]
     """Calls ``apply_async()``, and returns the kind and the bytes to store in the place of the call."""
 

@@ -67,7 +67,7 @@ def _describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[s
 
 def unpack_message(name: str, packed: bytes, staged_id: str) -> Message:
     content = json.loads(packed)  # type: ignore[no-untyped-call]
-    if not content["publications"]:  # Its base class has dropped it as a duplicate, or sends it in another way.
+    if not content["publications"]:  # The task's own apply_async() has dropped the call, or sent it in another way.
         return Message(lambda _: None, None)
     task = _find_task(name, *content["path"])
     _warn_unless_resent(task)

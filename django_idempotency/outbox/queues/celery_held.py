@@ -1,4 +1,8 @@
-"""Held messages of Celery. Unlike a staged task, one may be part of a canvas, or name a task that only a worker has."""
+"""Pack and unpack held messages: those of a plain ``delay()`` or ``send_task()`` that waits for the COMMIT.
+
+Unlike a staged task, one may name a task that only a worker has. It may also be part of a canvas, such as a chain,
+whose later tasks are its *followers*.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,7 @@ def is_being_staged(options: dict[str, Any]) -> bool:
 
 
 def may_hold(app: Any, options: dict[str, Any]) -> bool:
-    # A retry and a replacement are meant for writes that are rolled back.
+    # Task.retry() and Task.replace() end the task by an exception, whose rollback would drop a held message.
     if app.conf.task_always_eager or celery_calls.is_retry_or_replacement():
         return False
     # A sweeper reaches only the broker of the app, because a row has no password.
@@ -78,7 +82,8 @@ def capture(
 def _find_last_repeat(task: Any) -> float:
     """Return the time until which a second delivery would find the record of the first, or 0."""
     run: Any = getattr(task, "run", None)
-    if not getattr(run, "once_has_template", False):  # A callable may make another key in each run.
+    # @once sets this if its key is a string template. A callable might make another key for the second delivery.
+    if not getattr(run, "once_has_template", False):
         return 0
     return time.time() + current().resolve(run.once_policy).longest_pause
 
