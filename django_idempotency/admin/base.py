@@ -1,4 +1,8 @@
-"""What all pages of the admin share."""
+"""What all pages of the admin share: their base class, and the rules for who may see which records.
+
+A record holds a customer's response, so the staff of one tenant must not see those of another. Tenants may have a
+database each, or a schema each. In the admin's code, ``key`` is a record, a row of ``IdempotencyKey``.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ CLAIM_STATES: dict[str, Any] = {
     "held": ON_SCREEN["held"],
     "stale": ON_SCREEN["stale"],
 }
-"""The titles of ``storage.ages.claim_conditions``."""
+"""The states by which unfinished records can be filtered: the value in the query string, and its label."""
 
 
 class KeyPages(_ModelAdmin):
@@ -61,7 +65,8 @@ class KeyPages(_ModelAdmin):
         return self.address(key._state.db, page, key.pk)
 
     def link_repeat(self, key: Any, other: Any) -> dict[str, Any]:
-        from ..recovery.support.repeats import is_equal  # It is loaded, because it has found the repeat.
+        """Describe a link to ``other``, a request of the same caller that may repeat ``key`` under another key."""
+        from ..recovery.support.repeats import is_equal  # The search for repeats has imported that module already.
 
         return {
             "url": self.address_of(other),
@@ -100,7 +105,7 @@ def databases_of(request: Any) -> tuple[str, ...]:
 
 
 def _databases_of_account(request: Any) -> tuple[str | None, ...]:
-    # The first one may be a replica.
+    # The user may have been read from a replica, so the database that users are written to counts too.
     return request.user._state.db, written_to(get_user_model(), instance=request.user)
 
 
@@ -116,11 +121,14 @@ def database_of(request: HttpRequest) -> str:
 
 
 def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
-    """In a database with users of its own, such as that of another tenant, somebody else may have the caller's id."""
+    """Return whether the records in the database ``alias`` that name the id of ``caller`` belong to that user.
+
+    In a database with users of its own, such as that of another tenant, somebody else may have the same id.
+    """
     if alias in _databases_of_account(request):
         return True
     model: Any = get_user_model()
-    # The router is not asked whether users belong there: that of tenants may say no for all but the present one.
+    # Look at the table itself, because a router for tenants may admit users only to the current tenant's database.
     users = model._base_manager.using(alias)
     try:
         with transaction.atomic(alias):
@@ -129,13 +137,13 @@ def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
             return isinstance(caller, model) and _is_copied(caller, users)
     except DatabaseFailure as error:
         if is_missing(error):
-            return True  # Users are elsewhere.
+            return True  # This database has no table of users.
         raise
 
 
 def _is_copied(user: Any, users: Any) -> bool:
-    """Return whether ``users`` are copies for foreign keys, and this one is among them."""
-    # Staff shows that a database has accounts of its own. Without that field, nothing tells them from copies.
+    """Return whether ``users`` are mere copies, kept for foreign keys to point at, and ``user`` is among them."""
+    # A database with staff users has accounts of its own. Without is_staff, accounts cannot be told from copies.
     if not any(field.name == "is_staff" for field in user._meta.fields):
         return False
     copy = {"pk": user.pk, user.USERNAME_FIELD: user.get_username()}

@@ -1,4 +1,8 @@
-"""The decisions that the admin offers about a claim: who may take them, what they ask for, and what they report."""
+"""The decisions that the admin offers about a claim: who may take them, what they ask for, and what they report.
+
+A claim is an unfinished record. A person can have it checked again, enter the result of its unanswered call to another
+system, release it, or enter its response. Each decision is a subclass of ``ManualDecision``.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +26,14 @@ from ..recovery.support.display import ON_SCREEN
 from .result_shapes import find_result_shape
 
 Note = Callable[[], object]
+"""Writes the entry in the admin's history that says who decided, and why."""
+
 Message = tuple[int, str]
 """A level of django.contrib.messages, and the text."""
 
 
 class DecisionForm(forms.Form):
-    """The version of the claim that the page showed, and the reason for the decision."""
+    """Asks for a reason. The hidden fields let the decision be refused if the claim changed after the page loaded."""
 
     owner_token = forms.UUIDField(widget=forms.HiddenInput)
     lease_expires_at = forms.DateTimeField(
@@ -107,7 +113,7 @@ class ManualDecision:
     """Shown above the form."""
 
     leaves_rows = False
-    """Whether it ends an operation without running its code."""
+    """Whether it ends an operation without running its code, so that the rows of its earlier steps stay as they are."""
 
     history: str
     """The entry in the history of the key, with fields of the form. It is in English for all readers."""
@@ -131,7 +137,10 @@ class ManualDecision:
         return f"{self.history.format(**cleaned)} {cleaned['reason']}"
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
-        """:raises decisions.Refused: nothing was done."""
+        """Apply the decision, if the claim is still as the person has ``seen`` it. ``cleaned`` is the form's data.
+
+        :raises decisions.Refused: nothing was done.
+        """
         raise NotImplementedError
 
 
@@ -196,7 +205,7 @@ class CallFailed(CallSucceeded):
 
 
 def _find_awaited_key(key: Any) -> str | None:
-    """Return the derived key of the call whose answer the operation needs, from the steps as they are stored."""
+    """Return the idempotency key that the operation's unanswered call was sent with, or None without such a call."""
     last = key.steps[-1] if key.steps else {}
     return None if last.get("done") else last.get("key")
 

@@ -1,4 +1,8 @@
-"""The pages of the admin on which a person confirms a decision."""
+"""The pages of the admin on which a person confirms a decision about an unfinished record, such as to release it.
+
+A decision must wait until the record's lease has expired, because until then a worker may still be running the request.
+A sealed record, which has its response, has no lease: its ``lease_expires_at`` is None.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ if TYPE_CHECKING:
     from .decision_forms import DecisionForm, ManualDecision
 
 DECISION_SLUGS = ("sweep", "succeeded", "failed", "release", "resolve")
-"""Those of ``MANUAL_DECISIONS``. The URLs need them before that is imported."""
+"""The slugs of ``MANUAL_DECISIONS``, repeated here so that the URLs can be built without importing the forms."""
 
 
 def find_decision(slug: str) -> ManualDecision:
@@ -71,7 +75,7 @@ class DecisionPages(KeyPages):
         key: Any = self.get_object(request, unquote(object_id))
         if not self.has_view_permission(request, key):
             raise PermissionDenied
-        if key is None:
+        if key is None:  # The record is gone, perhaps released by the first click of a double click.
             form = decision.form(request.POST)
             self._refuse(request, unquote(object_id), decision, form, Refusal.GONE)
             return HttpResponseRedirect(self.address(database_of(request), "changelist"))
@@ -85,14 +89,14 @@ class DecisionPages(KeyPages):
             self.message_user(request, explain_refusal(refusal), messages.ERROR)
             return HttpResponseRedirect(self.address_of(key))
 
-        form = decision.form(request.POST or None, initial=_note_version(key))
+        form = decision.form(request.POST or None, initial=_version_fields(key))
         if request.method != "POST" or not form.is_valid():
             return self._ask(request, key, decision, form)
 
         is_rejected = False
         try:
             self._carry_out(request, key, decision, form)
-        except ResultRejected as rejected:
+        except ResultRejected as rejected:  # The person entered the result of a call, and the operation failed on it.
             text = _("The operation failed with the result that was entered: %s. Correct it, and enter it again.")
             self.message_user(request, text % rejected, messages.ERROR)
             is_rejected = True
@@ -100,7 +104,7 @@ class DecisionPages(KeyPages):
         if now is None:  # It is released.
             return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         if is_rejected:
-            return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _note_version(now)))
+            return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _version_fields(now)))
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:
@@ -112,6 +116,7 @@ class DecisionPages(KeyPages):
                 key, form.seen(key.pk), lambda: self.log_change(request, key, done), form.cleaned_data
             )
         except Refused as refused:
+            # If the first click of a double click entered a result that the operation failed on, show that error.
             rejection = find_rejection(key._state.db, form.seen(key.pk))
             if rejection is not None and _was_sent_before(request, str(key.pk), decision, form):
                 raise ResultRejected(rejection) from None
@@ -171,7 +176,7 @@ def _was_sent_before(request: HttpRequest, pk: str, decision: ManualDecision, fo
 
 
 def _explain_closed_call(key: Any, decision: ManualDecision) -> str:
-    """Return what to do instead, if the decision answers a call, and the operation has stopped with none open."""
+    """Return advice if the person wants to enter the result of a call, but no call waits for one. Otherwise ``""``."""
     if key is None or key.lease_expires_at is None or decision.applies_to(key):
         return ""
     if not key.held_reason and not _has_expired(key):  # It is still running.
@@ -183,7 +188,7 @@ def _explain_closed_call(key: Any, decision: ManualDecision) -> str:
     )
 
 
-def _note_version(key: Any) -> dict[str, Any]:
+def _version_fields(key: Any) -> dict[str, Any]:
     """Return the hidden fields by which a decision holds only for the claim as the page shows it."""
     return {"owner_token": key.owner_token, "lease_expires_at": f"{key.lease_expires_at}"}
 

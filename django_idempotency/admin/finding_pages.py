@@ -1,4 +1,8 @@
-"""Find the key that a customer reports: by customer, by key, or by the reference in an error."""
+"""The page on which support finds a customer's request: by customer, by key, or by the reference in an error response.
+
+That reference is the id of the record. An id is a hash of caller, endpoint and key, so if both customer and key are
+given, the search can compute the possible ids by trying each known endpoint.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +43,7 @@ class _Result(NamedTuple):
     """What people have decided about a record that is gone."""
 
     is_partial: bool = False
+    """Whether records may be missing, because time ran out or a database could not be read."""
 
 
 @dataclass
@@ -102,10 +107,10 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
     keys = read_reference(text, current().HEADER)
-    spellings = finding.spell_customer(customer)
-    is_no_key = text and not keys
+    spellings = finding.spell_customer(customer)  # the ways to read what was typed
+    is_malformed = text and not keys
     is_empty = not keys and not spellings
-    if is_no_key or is_empty:
+    if is_malformed or is_empty:
         return _Result("")
     users = finding.find_users(spellings) if sees_users else {}
     findings = _search_databases(request, keys, spellings, users)

@@ -1,4 +1,4 @@
-"""The page of one key: its story, what can be done, and folded away the record itself."""
+"""The page of one record: what happened, what a person can decide, and its fields in a collapsed section."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class SingleKeyPages(DecisionPages):
         """Leave out what the record does not have."""
         shown = [name for name in self.fields if obj is None or _has(obj, name)]
         if not request.user.has_perm("django_idempotency.view_body_idempotencykey"):
-            # A fingerprint tells whoever tries all of them which PIN was in the request.
+            # The fingerprint is a hash of the request, so trying every PIN could reveal which one the request had.
             shown = [name for name in shown if name != "fingerprint_hex"]
             shown = ["body_size" if name == "body" else name for name in shown]
         return [(_("Technical details"), {"fields": shown, "classes": ["collapse"]})]
@@ -132,8 +132,8 @@ class SingleKeyPages(DecisionPages):
         return bytes(key.fingerprint).hex()
 
 
-_SOURCES = {"steps_so_far": "steps", "header_names": "response_headers"}
-_OF_A_CLAIM = frozenset({"lease_now", "next_sweep", "sweeps"})
+_COLUMNS_BY_FIELD = {"steps_so_far": "steps", "header_names": "response_headers"}
+_ONLY_WHILE_UNFINISHED = frozenset({"lease_now", "next_sweep", "sweeps"})
 
 
 def _has_only_history(request: HttpRequest, pk: UUID) -> bool:
@@ -148,11 +148,11 @@ def _is_postponed(key: Any) -> bool:
 
 
 def _has(key: IdempotencyKey, name: str) -> bool:
-    if name in _OF_A_CLAIM:
+    if name in _ONLY_WHILE_UNFINISHED:
         return key.state != State.SEALED.value
     if name == "body":
         return key.state == State.SEALED.value
-    column = _SOURCES.get(name, name)
+    column = _COLUMNS_BY_FIELD.get(name, name)
     if not hasattr(key, column):
         return True  # A method of the admin computes it for every record.
     return getattr(key, column) not in (None, "", [])

@@ -53,7 +53,8 @@ class IdempotentModelAdmin(_ModelAdmin):
             self.idempotency_policy = IdempotencyPolicy()
         self._original_views = {name: getattr_static(type(self), name) for name in ("add_view", "change_view")}
         self._validate_views()
-        # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoint.
+        # The views are wrapped on the instance, because each model needs its own endpoint, and the URL patterns must
+        # get the attributes that idempotent_view sets on a view.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
 
@@ -84,7 +85,7 @@ class IdempotentModelAdmin(_ModelAdmin):
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.
-        # One for both views, because a page such as "my profile" adds at the first click, and changes at the second.
+        # Both views share an endpoint: a page such as "my profile" adds at the first click, and changes at the second.
         endpoint = f"{site}.{self.opts.label_lower}"
         policy = _POLICY.overridden(self.idempotency_policy)
         rules = policy.fingerprint or FingerprintRules()
@@ -94,7 +95,8 @@ class IdempotentModelAdmin(_ModelAdmin):
 
         @wraps(protected)
         def check_replay(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-            # The admin of django-polymorphic for a parent model calls that of the child.
+            # With django-polymorphic, the view of a parent model's admin calls the view of the child's. The flag on the
+            # request tells that inner view that the outer one has dealt with the key already.
             is_inner = getattr(request, "idempotent_admin", False)
             handler = view if is_inner else protected
             request.idempotent_admin = True  # type: ignore[attr-defined]
@@ -104,12 +106,14 @@ class IdempotentModelAdmin(_ModelAdmin):
                 request.idempotent_admin = is_inner  # type: ignore[attr-defined]
             if "Idempotent-Replayed" in response:
                 object_id = args[0] if args else kwargs.get("object_id")
-                if not self._may_send(request, action, object_id):  # The view asks, and has not run.
+                # Django checks permissions inside the view, and a replay has skipped the view.
+                if not self._may_send(request, action, object_id):
                     raise PermissionDenied
                 self._warn_of_replay(request, response, action)
             return response
 
-        check_replay.idempotency_identity = self  # type: ignore[attr-defined]  # Or W026 would warn of the endpoint.
+        # This makes the system checks count both views as one. Otherwise W026 would warn that they share an endpoint.
+        check_replay.idempotency_identity = self  # type: ignore[attr-defined]
         return check_replay
 
     def _warn_of_replay(self, request: HttpRequest, response: HttpResponse, action: str) -> None:

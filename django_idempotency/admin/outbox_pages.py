@@ -28,5 +28,6 @@ class OutboxPages(KeyPages):
         with time_limit(alias):
             total = measure_backlog(alias).staged
             oldest = list(rows.order_by("staged_at")[:_AT_ONCE]) if total else []
-        tasks = [(row, format_duration(row.age), row.due_at >= first_never()) for row in oldest]
+        never = first_never()  # A task that has failed for good is due at a date that stands for "never".
+        tasks = [(row, format_duration(row.age), row.due_at >= never) for row in oldest]
         return self.render(request, "outbox.html", {"title": _("Unsent tasks"), "tasks": tasks, "total": total})

@@ -1,4 +1,8 @@
-"""Where else to look: the customer, the rows that a request wrote, and the ids that other systems gave."""
+"""Find the links for the page of a record: the customer, the rows that the request wrote, and other systems' ids.
+
+A record does not list those rows. So this module collects values that look like ids from the response and from the
+results of the operation's steps, and looks for rows with those primary keys in the app of the view or operation.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ from .contents import response_of, steps_of
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
 _CREDENTIAL = re.compile(r"/[\w.]+:[0-9a-f]{32}$")
-"""What ``by_credential`` adds to the user."""
+"""The suffix that the scope ``by_credential`` adds to a caller's name such as ``auth.user:5``."""
 
 
 @dataclass(frozen=True)
@@ -91,7 +95,7 @@ def _read_steps(key: Any) -> Iterator[_Candidate]:
 
 
 def _name_ids(step_name: str, result: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the fields of a result that are called ids, or else the whole result, each after what it identifies."""
+    """Yield names and values: ``("charge", "ch_1")`` for ``{"charge_id": "ch_1"}``. A bare id gets the step's name."""
     if not isinstance(result, dict):
         yield step_name, result
         return
@@ -115,7 +119,8 @@ def _read_answer(key: Any) -> Iterator[_Candidate]:
         with suppress(ValueError, RecursionError):  # It may be packed by a codec.
             document = json.loads(response.body)
             if isinstance(document, dict) and _may_be_id(document.get("id")):
-                # An action "refund" may answer with its order. Its description, "Order, refund", names no model.
+                # After 201, a request that is described as "Order" has probably created an Order. An extra action is
+                # described as "Order, refund", which matches no model, and rightly so: its id may be that of any row.
                 model_name = describe_request(key).lower() if key.response_status == 201 else ""
                 yield _Candidate(str(document["id"]), model_name)
 

@@ -1,4 +1,4 @@
-"""Show what the result of a call looks like, by another record of the same operation."""
+"""Give a person who must enter the result of a call an example of its JSON, from another record of the operation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def find_result_shape(key: Any, *, declined: bool) -> str:
 
 
 def _hide_values(value: Any) -> Any:
-    """The values are another customer's. So may be a name that is no plain word, such as an address."""
+    """Blank the values, which are another customer's data. Also blank a dict key that may be data, as an address is."""
     if isinstance(value, dict):
         return {name if name.isidentifier() else _TEXT: _hide_values(each) for name, each in value.items()}
     if isinstance(value, list):

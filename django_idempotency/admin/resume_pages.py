@@ -1,4 +1,7 @@
-"""The action that resumes many keys, and the page on which a person confirms it."""
+"""The action that resumes many records, and the page on which a person confirms it.
+
+To resume a record that is paused or needs review is to hand it back to the sweeper, for example after a fix.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ if TYPE_CHECKING:
     from ..storage.ages import Keys
 
 MOST_SECONDS = 15.0
-"""Then the page stops, and offers to go on. By default, gunicorn kills a worker after 30 seconds."""
+"""After this time the page stops resuming, and offers to go on. By default, gunicorn kills a worker after 30 s."""
 
 _DOUBLE_CLICK = timedelta(minutes=1)
 """How long ago the same form may have been sent first."""

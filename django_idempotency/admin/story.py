@@ -1,4 +1,8 @@
-"""What happened under a key, in order, and what to tell the customer now."""
+"""The texts on the page of one record: a list of what happened, and a summary for the person who does support.
+
+The summary also considers *repeats*: requests of the same caller under other keys, which are equal to this one or close
+to it in time. A repeat may mean that the customer has paid twice.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ class Summary:
 
 
 _WAIT = gettext_lazy("We are still checking whether it went through. Please don't pay again.")
-# Not that it is safe to try again: a client may send a new key for what the customer believes to be a retry.
+# This does not say that a retry is safe, because a client may send a new key for what the customer takes for a retry.
 _DONE = Summary(
     "good",
     gettext_lazy("Done once"),
@@ -161,9 +165,12 @@ def _summarize_alone(key: Any) -> Summary:
         return _FAILED if status >= 500 else _summarize_refusal(key)
     if _is_page(response, headers):
         return _SHOWN
-    is_forgotten = response.body is None and not headers  # It may have been a page.
-    if status == 202 or (status == 200 and is_forgotten) or RAISED in headers.items():
-        return _ACCEPTED if status == 202 else _UNSAID
+    if status == 202:
+        return _ACCEPTED
+    is_forgotten = response.body is None and not headers  # Only the status is left, so it may have been an error page.
+    is_from_exception = RAISED in headers.items()  # Some projects send each refusal with 200.
+    if (status == 200 and is_forgotten) or is_from_exception:
+        return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 
 
@@ -176,7 +183,7 @@ def _summarize_refusal(key: Any) -> Summary:
 
 def _is_page(response: RecordedResponse, headers: dict[str, str]) -> bool:
     if any(name.startswith(("hx-", "x-inertia")) for name in headers):
-        return True  # They tell a script what to show, such as another page.
+        return True  # With these headers, htmx and Inertia are told what to show, such as another page.
     # Django calls an empty body HTML, but it is the usual answer to a webhook.
     return response.status == 200 and response.body != b"" and "html" in headers.get("content-type", "")
 

@@ -103,7 +103,7 @@ def _check_migrated(
     connection: BaseDatabaseWrapper, policies: Policies, *, with_encryption: bool
 ) -> Iterator[CheckMessage]:
     if connection.vendor == "mysql":
-        write_nothing(connection)
+        write_nothing(connection)  # This raises if the server is read-only, the table is locked, or a right is missing.
         yield from _check_engines(connection)
     if connection.vendor == "postgresql":
         faults = list(_check_table(connection, policies))
@@ -114,7 +114,7 @@ def _check_migrated(
     if find_occasion() in (Occasion.MIGRATION, Occasion.TESTS):
         return  # The database may be new, so that nobody has swept it.
     if connection.vendor == "postgresql":
-        inspection.lock_like_a_claim(connection)
+        inspection.lock_like_a_claim(connection)  # This times out if requests would wait for a lock too.
     yield from check_health(connection, with_encryption=with_encryption)
 
 
@@ -193,7 +193,7 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
 
 def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     alias = connection.alias
-    flat = inspection.flat_layout(connection)
+    flat = inspection.flat_layout(connection)  # None unless the keys are in one table without partitions.
     if bool(flat) != is_flat(alias):
         yield from report_other_layout(alias)
         return
@@ -238,7 +238,7 @@ def _check_engines(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
 
 def _report_missing(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
     if is_migrating():
-        return  # It is the remedy.
+        return  # The migrations that follow create what is missing.
     yield build_message(
         "E032",
         f"{alias!r} lacks {', '.join(missing)}.",
@@ -251,13 +251,18 @@ def _report_missing(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage
 
 
 def _check_partitions(alias: str, cover: timedelta, may_create: bool, policies: Policies) -> Iterator[CheckMessage]:
+    """Check that partitions exist for the time at which a record that is sealed now will expire.
+
+    :param cover: how far into the future the partitions reach.
+    :param may_create: the role may create partitions, so a request can add a missing one.
+    """
     longest = max((policy.retention for policy in _select_policies(alias, policies)), default=current().RETENTION)
-    # No check knows all functions under once. They may keep their records for longer than any view.
+    # Checks cannot find all functions with @once, which may keep their records for up to MAX_RETENTION.
     if cover >= alarming_reach(current().MAX_RETENTION):
         return
     left = cover - needed_reach(longest)
     is_too_short = left < timedelta(0)
-    if cover >= alarming_reach(longest):
+    if cover >= alarming_reach(longest):  # The partitions suffice for the views, but perhaps not for those functions.
         limit = spell_duration(current().MAX_RETENTION)
         consequence = f"Functions may keep theirs for {limit}, and are refused without a partition."
     elif may_create:

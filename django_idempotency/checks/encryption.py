@@ -17,8 +17,8 @@ from ..storage.dialects import Now
 from ..storage.retention.chunks import split
 from .encryption_ids import needed_by_records, needed_by_staged_tasks
 
-# No index has the encryption key, and monitoring asks every minute. A key that one record in a thousand needs is in a
-# sample of this size with a probability of 99%.
+# Reading all sealed records would be too slow for monitoring, which asks every minute. If one record in a thousand
+# needs an encryption key, a sample of this size has such a record with a probability of 99%.
 _SAMPLE = 5000
 
 

@@ -18,11 +18,11 @@ from ..outbox.staged_tasks import is_readable
 from ..storage.encryption import KEY_ID_END, read_key_id
 
 _ENCRYPTED = '[{"encrypted": "'
-"""How a JSON column that ``contents`` has encrypted begins, as text."""
+"""How an encrypted JSON column begins, as text. Base64 follows, whose first bytes name the encryption key."""
 
 
 def needed_by_records(records: QuerySet[IdempotencyKey]) -> Iterator[bytes]:
-    """A record that was claimed before a rotation and continued after it needs two keys."""
+    """Yield the key ids of fingerprints, responses and parameters. After a key rotation, one record may have two."""
     fingerprint_key_id = Case(When(fingerprint_scheme__in=KEYED_SCHEMES, then=_first_bytes("fingerprint", ID_SIZE)))
     rows = records.values_list(fingerprint_key_id, _encrypted_start("response_headers"), _encrypted_start("parameters"))
     for fingerprint, *columns in rows.order_by().distinct():

@@ -1,4 +1,8 @@
-"""Check for endpoints without protection."""
+"""Check for endpoints without protection.
+
+A view has an ``omission`` if ``protect()``, which protects a whole URLconf, has left it out. Other unprotected
+endpoints are reported only if the project has opted in, by setting IDEMPOTENCY['UNPROTECTED'].
+"""
 
 from __future__ import annotations
 

@@ -50,8 +50,8 @@ HEALTH = {
     "W073": "Look up the error of what keeps failing",
     "W070": "Look up the error of what keeps failing",
 }
-"""The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
-of docs/how-to/production.md."""
+"""The ids of the checks whose result can change while code and settings stay the same. Each has the remedy that
+``status`` prints, which is a line of the checklist in docs/how-to/production.md."""
 
 # Fifteen sweeps of the schedule that this package proposes. No restart of a service or of cron takes that long.
 _NO_SWEEP = timedelta(minutes=15)
@@ -122,6 +122,8 @@ def _copy_as(level: type[Error | CheckWarning], message: CheckMessage) -> CheckM
 
 
 def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
+    """Report the ``number`` of claims that are overdue for a sweep, or else that no sweeper seems to run."""
+    # Sweeps are known only from the table of counts. Without that table, a missing sweep proves nothing.
     is_counted = current().COUNTS
     try:
         ago = history.last_sweep(alias)
@@ -179,7 +181,7 @@ def _report_reviews(alias: str, number: int) -> Iterator[CheckMessage]:
 
 
 def _has_failed_repeatedly() -> Q:
-    # A request has failed before the first sweep.
+    # One sweep less is enough, because the request itself has failed before the first sweep.
     repeated = Q(attempts__gte=_REPEATEDLY) | Q(sweeps__gte=_REPEATEDLY - 1)
     return repeated & ~needs_review()
 
@@ -199,7 +201,7 @@ def _report_failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
 def _check_pruning(alias: str) -> Iterator[CheckMessage]:
     if store_for(alias).partitioned:
         connection = connections[alias]
-        # Also of partitions that pruning leaves alone: after a restore, their comments may be missing.
+        # Pruning skips partitions without this app's SQL comment. They count here, as a restore may lose comments.
         ends = [each.interval.upper for each in list_partitions(connection) if each.interval]
         now = trusted_now(connection)
         expired = now - min(ends, default=now)

@@ -1,4 +1,8 @@
-"""Refuse layouts on PostgreSQL in which a record and its effect could commit separately."""
+"""Check how the table of keys is laid out on PostgreSQL: in partitions, or *flat*, as one table.
+
+The layout must match the setting FLAT_DATABASES. With Citus, the extension that spreads tables over several servers, a
+record must also commit together with the view's writes on those servers.
+"""
 
 from __future__ import annotations
 

@@ -18,10 +18,11 @@ from ..urls.discovery.views import Protection
 from .grouping import name_some
 
 Policies = Sequence[tuple[str, ResolvedPolicy]]
+"""Pairs of a view's name and its policy, in which the settings have filled in the defaults."""
 
 
 def resolve_policies(protections: Sequence[Protection]) -> Policies:
-    """Return each protected view with its policy. If there is none yet, the settings stand for it."""
+    """Return each protected view with its policy. If no view is protected, return the policy of the settings."""
     policies = []
     for protection in protections:
         policy = resolve_policy(protection)
@@ -37,7 +38,8 @@ def alias_of(policy: ResolvedPolicy) -> str | None:
     if policy.using is not None:
         return policy.using
     alias = written_to(IdempotencyKey)
-    # A router that finds no tenant raises an error, or leaves the answer to Django.
+    # Outside a request, a router for tenants has no tenant. It then raises, which makes the alias None, or it lets
+    # Django fall back to "default". If "default" holds no keys, that is no real answer either.
     is_left_open = router.routers and alias == DEFAULT_DB_ALIAS and alias not in current().DATABASES
     return None if is_left_open else alias
 

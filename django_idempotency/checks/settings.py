@@ -165,10 +165,10 @@ def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type
         of_keys = alias_of(current().resolve(policy))
         of_rows = written_to(model)
         # An admin that names its database may also save there by itself, without a router.
-        are_apart = policy.using is None and None not in (of_keys, of_rows)
-        is_misled = follows_key(model)
-        if of_keys != of_rows and (is_misled or are_apart):
-            harm = "change another row with the same id there" if is_misled else "commit them separately"
+        are_both_known = policy.using is None and None not in (of_keys, of_rows)
+        rows_follow_key = follows_key(model)  # The form would then save to the database of its key.
+        if of_keys != of_rows and (rows_follow_key or are_both_known):
+            harm = "change another row with the same id there" if rows_follow_key else "commit them separately"
             yield build_message(
                 "E017",
                 f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "

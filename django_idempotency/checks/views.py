@@ -1,4 +1,8 @@
-"""Checks of the views in the URLconf. No view is called, and only certain mistakes are errors."""
+"""Checks of the views in the URLconf. No view is called, and only certain mistakes are errors.
+
+A ``ViewInUse`` is any view of the URLconf. A ``Protection`` describes those handlers of a view that share a policy.
+A scope is *generic* if it knows only the user or the credential, and nothing of the project, such as its tenants.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,7 @@ _WITHOUT_TENANT = (*GENERIC, by_user_or_session)
 
 
 def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+    """Report protection that a view declares, but that never takes effect."""
     for view in filter(has_misplaced_dispatch, views):
         yield build_message(
             "W019",
@@ -77,7 +82,7 @@ def check_revision_middleware(views: Iterable[ViewInUse]) -> Iterator[CheckMessa
 
 
 def _opens_atomic_revision(middleware: Any) -> bool:
-    """A subclass that overrides a method may leave the protected views out."""
+    """Return whether this is an atomic RevisionMiddleware. One that overrides a method may skip protected views."""
     original = import_string("reversion.middleware.RevisionMiddleware")
     for name in ("__init__", "__call__", "request_creates_revision"):
         if getattr(middleware, name, None) is not getattr(original, name):
@@ -118,14 +123,16 @@ def _databases_of_keys(view: ViewInUse) -> set[str | None]:
 def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     """Check one protected view."""
     policy = resolve_policy(protection)
-    if isinstance(policy, str):
+    if isinstance(policy, str):  # The policy is invalid, and this text says why.
         yield build_message("E021", policy, "Correct the policy, or the setting that it names.", protection.view)
         return
     alias = alias_of(policy)
     if alias:
         yield from check_listed(alias, "Its keys", protection.view)
         yield from _check_models(protection, alias)
-    if protection.meant_for and protection.meant_for.isdisjoint(method for _, method in protection.endpoints):
+    protected_methods = {method for _, method in protection.endpoints}
+    # For example, the decorator is on a handler for PUT, and its policy protects only POST.
+    if protection.meant_for and protection.meant_for.isdisjoint(protected_methods):
         methods = sorted(protection.meant_for)
         result = "each retry runs again" if policy.verify is None else "each request gets 405"
         yield build_message(
@@ -137,7 +144,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     if policy.scope in GENERIC and not protection.own_scope:
         if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
             yield from _check_anonymous(protection)
-    # as_view() refuses these decorators, but a package may add its own later.
+    # as_view() refuses a decorator that checks access inside a handler, but a package may add one after that.
     if protection.skipped_guard:
         yield build_message(
             "E018",

@@ -77,13 +77,13 @@ def run(output: Output, options: Options) -> None:
     reports.raise_errors(found)
     has_found_keys = any(report.forgotten or report.in_flight for report in found)
     if similar and scope not in similar and not has_found_keys:
-        # Only named: it may be another caller, and nothing brings an answer back.
+        # A similar scope is only suggested, because it may be another caller's, and a deletion cannot be undone.
         suggestions = " or ".join(map(repr, sorted(similar)))
         raise CommandError(f"No record has the scope {scope!r}. Did you mean {suggestions}?")
 
 
 def _find_similar(alias: str, scope: str) -> Iterator[str]:
-    """Yield ``scope`` if it has records, and values that differ from it in case, spaces, app label or credential."""
+    """Yield what a mistyped scope may mean, such as ``auth.user:5`` for ``User:5``. If it has records, yield itself."""
     typed = scope.strip()
     caller = escape_principal(typed.removesuffix("/*"))
     alike = Q(scope__iexact=typed) | Q(scope__istartswith=f"{caller} ") | Q(scope__icontains=f".{caller} ")

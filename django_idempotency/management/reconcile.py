@@ -128,7 +128,8 @@ def _list_duplicates(output: Output, options: Options) -> None:
         raise CommandError(f"Done twice: {total}.", returncode=reports.NEEDS_ATTENTION)
     searched = [duplicates.of for duplicates in found]
     missed = [each.label for each in declared if each not in searched]
-    if missed and not (found and options["databases"]):
+    is_limited_on_purpose = found and options["databases"]  # --database may leave out the models of other databases.
+    if missed and not is_limited_on_purpose:
         raise CommandError(f"Not compared, because they are on a database without keys: {', '.join(missed)}.")
 
 

@@ -93,7 +93,9 @@ def _find(options: Options) -> tuple[str, Any]:
 
     def find(report: ShowReport) -> None:
         search = finding.Search(report.database, [key], scope=options["scope"])
-        if options["whatever_happened"]:  # The key of one customer may have its answer, and that of another may not.
+        if options["whatever_happened"]:
+            # Search the sealed records too. Two customers may use one key: if the intended record is sealed, the
+            # other customer's claim must not be released in its place.
             report.records = search.find()
         else:
             report.records = search.find_at_once()
@@ -116,9 +118,9 @@ def _find(options: Options) -> tuple[str, Any]:
 
 def _release(alias: str, record: Any, options: Options) -> Refusal | None:
     if record.state == State.SEALED.value:
-        return Refusal.SEALED  # also on a replica
+        return Refusal.SEALED  # This needs no write, so it also works on a replica.
 
-    def note() -> None:
+    def note() -> None:  # release_by_person calls this inside its transaction.
         if options["dry_run"]:
             raise _DryRun
         logger.warning("%s is released by command: %s", record.pk, options["reason"] or "no reason was given")

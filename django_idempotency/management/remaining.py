@@ -18,12 +18,16 @@ from ..transactions.state import time_limit
 
 @dataclass(frozen=True)
 class Remaining:
+    """How many unfinished keys of each kind one database has, and how many unsent tasks."""
+
     due: int
+    """Keys that a sweep may take now."""
     paused: int
+    """Keys whose next try a sweeper has postponed."""
     needs_review: int
     unsent_tasks: int
     waiting: int
-    """Keys that only the lease of their last attempt keeps from sweeps. A Retry-After prolongs that lease."""
+    """Interrupted keys that sweeps must still leave to their last attempt. A Retry-After prolongs that time."""
     next_due_in: float | None
     """The seconds until the first paused or waiting key is due."""
 
@@ -72,6 +76,6 @@ def count_remaining(alias: str) -> Remaining:
             needs_review=Count("pk", filter=needs_review()),
         )
         tasks = staged_tasks.measure_backlog(alias)
-    nearest = keys.pop("stale_for")
+    nearest = keys.pop("stale_for")  # It is negative, because these keys are not stale yet.
     next_due_in = None if nearest is None else -nearest.total_seconds()
     return Remaining(**keys, next_due_in=next_due_in, unsent_tasks=tasks.staged)

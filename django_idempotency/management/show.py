@@ -112,6 +112,7 @@ def _add_bodies(report: ShowReport) -> None:
 
 
 def _add_causes(alias: str, records: list[Any]) -> None:
+    """Set ``cause``, why a record is unfinished, and ``given_up``, why its calls were given up, on each record."""
     unfinished = [record.pk for record in records if record.state == State.IN_FLIGHT.value]
     causes = dict(claims_by_id(alias, unfinished).values_list("pk", cause_of_claim()))
     for record in records:
@@ -120,6 +121,7 @@ def _add_causes(alias: str, records: list[Any]) -> None:
 
 
 def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) -> None:
+    """Set ``repeats`` on each record: the caller's requests under other keys that are equal, or close in time."""
     if search.keys:
         deadline = time.monotonic() + time_limit / 10  # Whoever looks up one key does not expect to wait.
         for record in records:

@@ -144,7 +144,7 @@ def _sweep_forever(output: Output, options: Options) -> None:
 
 def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
-    passed_over: list[SweepReport] = []
+    passed_over: list[SweepReport] = []  # the databases that got no turn at all, because a signal came first
 
     def take_turn(seconds: float, report: SweepReport) -> None:
         if not stop.asked:
@@ -169,7 +169,7 @@ def _sweep_database(output: Output, options: Options, stop: _Stop, report: Sweep
     if not limit:
         return
     sweeping.prepare(report.database)
-    expected = None
+    expected = None  # The total for the progress, as in "[3/20]". Only a terminal shows it.
     if output.is_on_terminal:
         waiting = count_remaining(report.database)
         # Paused keys count too, because their pauses end as soon as their system answers.

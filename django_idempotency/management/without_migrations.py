@@ -1,4 +1,8 @@
-"""Give the tables their real schema where migrations are turned off, as by ``pytest --no-migrations``."""
+"""Give the tables their real schema where migrations are turned off, as by ``pytest --no-migrations``.
+
+Django then makes *plain* tables from the models, which lack the partitions, SQL functions and indexes of the
+migrations. If those tables are empty, they are dropped, and this app's migrations are run after all.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,11 @@ from ..storage import backlog_indexes, inspection
 
 
 def replace_plain_tables(app_config: AppConfig, using: str, **_: Any) -> None:
-    """A receiver of ``post_migrate``. Tables that are made from the models lack partitions, functions and indexes."""
+    """A receiver of ``post_migrate``."""
     module, _is_explicit = MigrationLoader.migrations_module(app_config.label)
     connection = connections[using]
-    if module is not None or not router.allow_migrate_model(using, IdempotencyKey) or not _is_plain(connection):
+    has_migrations = module is not None
+    if has_migrations or not router.allow_migrate_model(using, IdempotencyKey) or not _is_plain(connection):
         return
     if connection.vendor == "postgresql":
         with transaction.atomic(using=using), connection.cursor() as cursor:

@@ -1,4 +1,8 @@
-"""Finds what accounts here for the derived keys and references that another system lists."""
+"""Look up the values in another system's export, such as a card processor's, for ``reconcile --against``.
+
+A value is either a *derived key* or a *reference*. An operation sends a derived key with each call, and computes it
+from the record's scope, its key and the name of the step. A reference is an id that the project keeps in a model field.
+"""
 
 from __future__ import annotations
 
@@ -35,8 +39,8 @@ def lower_uuid(text: str) -> str:
 def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> Iterator[tuple[str, int | None]]:
     """Yield each listed key that derives from a record, with the status of its response, or None if it is in flight.
 
-    A sealed record has no steps any more, so its keys are derived again. It may be much older than its calls, so all
-    records are read.
+    A sealed record no longer stores its steps, so its keys are derived again from the names in ``steps``. A record may
+    be much older than its calls, so all records are read.
     """
     namespace = current().DERIVED_KEY_NAMESPACE or None
     records = IdempotencyKey.objects.using(alias).order_by("id").values_list("id", "scope", "key", "response_status")
@@ -53,7 +57,7 @@ def find_references(alias: str, listed: Iterable[str], field: Field[Any, Any]) -
     """Return the listed references that a row has in this field."""
     found: set[str] = set()
     rest = iter(listed)
-    while chunk := list(islice(rest, _CHUNK // 2)):  # Each may have two spellings.
+    while chunk := list(islice(rest, _CHUNK // 2)):  # A UUID is looked up as listed, and in lower case.
         found |= _find_chunk_of_references(alias, chunk, field)
     return found
 

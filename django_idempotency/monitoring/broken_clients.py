@@ -1,6 +1,7 @@
 """Notice clients that make a new key for each attempt, so that their keys do not protect them.
 
-The latest records show it, and no count does. They are searched when somebody looks, so requests pay nothing.
+Such a client leaves equal requests under different keys, seconds apart. The latest records are searched for those only
+when somebody asks, in ``status`` or on the dashboard, so requests are not slowed down.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ REPEAT_SECONDS = 10
 """Two equal requests under two keys are taken for two attempts if they are this close. Clients time out, and users lose
 patience, after some seconds. Somebody who wants to buy the same thing twice takes longer."""
 
-# One impatient user presses twice; five repeats are a habit. On any network, clients retry some in a hundred requests,
-# so a client that makes a key for each attempt repeats as many.
+# An endpoint is reported from this number and this share of repeats on. Fewer may be an impatient user who pressed
+# twice. On any network a few requests in a hundred are retried, so a broken client reaches this share.
 _REPEATS, _REPEAT_SHARE = 5, 0.02
 _DAY = timedelta(days=1)
 

@@ -39,7 +39,8 @@ LONGEST_PAUSE = 300.0
 """Seconds between attempts while the database takes no counts. The pause doubles up to here."""
 
 MOST_LINES = 10_000
-"""How many lines a process keeps while it cannot write. Further counts are lost, and the log says how many."""
+"""How many lines, one for each minute, endpoint and outcome, a process keeps while it cannot write. Further counts
+are lost, and the log says how many."""
 
 SECONDS_AT_EXIT = 5.0
 """How long the end of a process waits for the last write."""
@@ -74,7 +75,7 @@ class Tally:
                 self._thread = thread
 
     def flush(self, write: Callable[[Mapping[Line, int]], None] | None = None) -> bool:
-        """Write all counts, perhaps in another way. Return False if that failed; the counts are kept then."""
+        """Write all counts, with ``write`` if it is given. If that fails, keep the counts and return False."""
         with self._adding:
             taken, self._counts = self._counts, {}
             lost, self._lost = self._lost, 0

@@ -1,4 +1,8 @@
-"""The unfinished keys by operation, system and cause. ``status``, the dashboard and Prometheus all show these."""
+"""Count the unfinished keys by operation, by the other system that they wait for, and by the cause of the wait.
+
+In an outage, this shows for example that 300 payments wait for one bank, which does not answer. ``status``, the
+dashboard and Prometheus all show these groups.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,8 @@ class UnfinishedGroup:
     oldest: timedelta
     oldest_waiting: timedelta | None
     resend_left: timedelta | None
-    """The time until the first call can no longer be sent again, or less than zero. None if time does not decide."""
+    """How much longer the oldest unanswered call may be sent again, before its system may forget the call's key.
+    Negative if that time is over. None without such a call, or if the system is unknown or takes no keys."""
     given_up_soon: int = 0
     """How many will be declined within five minutes, unless their system executes an attempt."""
 
@@ -65,12 +70,13 @@ def group_unfinished(alias: str) -> list[UnfinishedGroup]:
 
 
 def _is_given_up_by(moment: float) -> Q:
-    is_near = Q(pk__in=[])
+    """Match the claims whose system will, at ``moment``, have turned their call away for all of ``give_up_after``."""
+    is_near = Q(pk__in=[])  # This matches nothing.
     for operation, definition in load_operations().items():
         for system, options in definition.systems.items():
             is_old = LessThanOrEqual(TurnedAwaySince("steps"), moment - options.give_up_after.total_seconds())
             is_near |= Q(operation=operation) & Q(is_old) & Q(Exact(system_of_claim(), system or ""))
-    # Such a claim has no stale_after, which is much faster to test.
+    # A claim whose call was turned away has stale_after=0. That column is much faster to test than the JSON of steps.
     return Q(stale_after=0) & ~needs_review() & is_near
 
 

@@ -54,12 +54,13 @@ AGES = Histogram(
 )
 
 MOST_GROUPS = 100
-"""How many groups of a database keep their operation and system. A project may have a system for each tenant."""
+"""Unfinished keys are grouped by operation, system and cause. Only this many groups, the largest, get labels of their
+own, because a project may have a system for each tenant. The rest are labelled "(other)"."""
 
 
 class _GroupGauge(NamedTuple):
-    field: str
-    combine: Callable[[list[float]], float]
+    field: str  # of UnfinishedGroup
+    combine: Callable[[list[float]], float]  # for the groups that share the label "(other)"
     help: str
 
 
@@ -168,7 +169,8 @@ def _reserve_file_name() -> str:
     return str(os.getpid())
 
 
-# By default, each process leaves files that are named after its id, and cron starts a sweep every minute.
+# In multiprocess mode, each process leaves files of metrics that are named after its id. A sweep that cron starts every
+# minute would fill the folder, so this package's command reuses a few names instead.
 if os.environ.get("PROMETHEUS_MULTIPROC_DIR") and sys.argv[1:2] == ["idempotency"]:
     storage.ValueClass = storage.MultiProcessValue(per_process(_reserve_file_name))  # type: ignore[no-untyped-call]
 

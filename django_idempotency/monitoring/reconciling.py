@@ -172,7 +172,7 @@ def _repeating(alias: str, of: Reconciliation, since: datetime) -> QuerySet[Any,
     if of.where:
         # A condition on related rows would return a row once for each of them.
         rows = rows.filter(pk__in=rows.filter(of.where).values("pk"))
-    # Django would apply a filter on the time before it compares the rows.
+    # A row from before ``since`` gets NULL here. A filter would remove it before later rows could be compared with it.
     apart = Case(When(**{f"{of.at}__gte": since}, then=span(F(of.at), earlier(of.at))))
     repeating = rows.annotate(idempotency_earlier=earlier("pk"), idempotency_apart=apart).filter(
         idempotency_apart__lte=of.window

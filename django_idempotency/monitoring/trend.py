@@ -1,4 +1,7 @@
-"""Whether the number of waiting keys grows or drains, by what sweepers have recorded."""
+"""Find out whether the backlog, the interrupted requests that wait for a retry or a sweep, grows or drains.
+
+Sweepers record its size about once a minute. Each such number is a *reading*.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ PERIOD = timedelta(minutes=10)
 """Older readings say little about the present rate."""
 
 _LEAST_AGE = 30.0
-"""Only the minute of a reading is known. A younger one may have been taken just now."""
+"""Seconds. Only the minute of a reading is known, so a younger one may be from just now, and gives no usable rate."""
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,8 @@
-"""Collect the charges of an export by their key or reference. Nothing else of a row stays in memory."""
+"""Collect the charges in a payment processor's export. Nothing else of a row stays in memory.
+
+The *value* of a row is its cell in the compared column: the idempotency key that the processor was sent, or a reference
+such as an order number. Two charges with one value may be a double charge.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ _ORIGIN_HEADINGS = (STRIPE_HEADING, SESSION_HEADING, "Invoice ID")
 
 @dataclass
 class Charges:
-    """Each value has the spelling of its first row."""
+    """What an export lists. If rows write one UUID in upper and lower case, the first row's spelling is kept."""
 
     column: int
     from_balance_report: bool
@@ -40,6 +44,7 @@ class Charges:
     failed_rows: int = 0
     rows_without_payment: int = 0
     rows_of_other_origin: int = 0
+    """Stripe's payments without a value that something else has made, such as a subscription."""
 
 
 def read_charges(file: IO[str], layout: Layout) -> Charges:
@@ -55,7 +60,7 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
     first_lines: dict[str, int] = {}
     for line, row, kind in _read_payments(file, layout, reader, charges):
         if reader.read_payment(row) and line not in deciding_lines:
-            continue
+            continue  # This payment has a row for each event, and another row says how it ended.
         value = get_cell(row, layout.index)
         if value:
             value = spellings.setdefault(lower_uuid(value), value)
@@ -80,7 +85,7 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
 
 def _read_payments(file: IO[str], layout: Layout, reader: RowReader, charges: Charges) -> Iterator[_Payment]:
     """Yield the rows that are payments. Count the others in ``charges``."""
-    # An export without payments is one of refunds or payouts, which are compared in their place.
+    # If no row is a payment, this is an export of refunds or payouts, and those are compared instead.
     has_payments = any(reader.read_kind(row) is not Kind.NO_PAYMENT for _, row in _read_data(file, layout, []))
     for line, row in _read_data(file, layout, charges.skipped_lines):
         kind = reader.read_kind(row)

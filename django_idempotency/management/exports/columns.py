@@ -1,4 +1,8 @@
-"""Find the column of an export that has the keys or references.
+"""Find the layout of a payment processor's CSV export: its separator, its header, and the column to compare.
+
+That column has the idempotency keys that the processor was sent, or references such as order numbers. Unless the user
+names it, it is found by its *known* cells: those that look like one of our keys, or match a row in the database.
+The separator None stands for a plain list, with one value on each line.
 
 A row that is skipped by mistake could hide a charge. So a row counts as data unless it clearly is something else.
 """
@@ -132,7 +136,7 @@ def _sample(rows: Rows, step: int) -> Table:
 
 
 def _prefers_stripe_column(rows: Rows, known: set[str], recognize: Recognize) -> bool:
-    """So few rows may have a key in Stripe's column that the sample has none."""
+    """Return whether to compare Stripe's column of keys. It is read anew, as the sample may miss its few keys."""
     index = _read_up_to_stripe_heading(rows)
     if index is None:
         return False
@@ -196,7 +200,11 @@ def _ask_for_column(cause: str, table: Table, indexes: Collection[int] = ()) -> 
 
 
 def _find_header(table: Table, index: int, known: set[str], names: Collection[str]) -> int:
-    """Return the header's line, or 0. It is above the first known value, but so may be the row of a lost charge."""
+    """Return the header's line, or 0 if there is none.
+
+    The header is above the first known value. But a row up there may also be a charge that we have no record of, so
+    it must look like a header too.
+    """
     top = []
     for line in islice(table, _TOP_ROWS):
         if get_cell(table[line], index) in known:

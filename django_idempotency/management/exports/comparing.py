@@ -1,4 +1,8 @@
-"""``reconcile --against``: list what another system has done, and nothing here accounts for."""
+"""``reconcile --against``: list the charges in another system's export that nothing in our databases accounts for.
+
+Each charge has a *value*. That is either a derived key, which an operation sent with its call and which leads back to a
+record, or a reference that the project stores in a model field.
+"""
 
 from __future__ import annotations
 
@@ -59,9 +63,9 @@ def _compare(
     options: Options, charges: Charges, steps: list[str], fields: list[Field[Any, Any]], limit: int | None
 ) -> tuple[list[reports.DatabaseReport], Findings]:
     """Return the databases that were searched, and what was found."""
-    left = dict.fromkeys(charges.values, _UNKNOWN)
-    booked: set[str] = set()
-    failed_later: list[str] = []
+    left = dict.fromkeys(charges.values, _UNKNOWN)  # the values not accounted for yet, each with the reason
+    booked: set[str] = set()  # the values that a row of the project has in one of the fields
+    failed_later: list[str] = []  # the keys whose request succeeded here, while the export says that the payment failed
     searched: set[Field[Any, Any]] = set()
 
     def strike_off(report: reports.DatabaseReport) -> None:
@@ -79,11 +83,12 @@ def _compare(
                 failed_later.append(key)
 
     compared = reports.report_each(options, reports.DatabaseReport, strike_off)
-    reports.raise_errors(compared)  # Before the list, which would have all that the failed database accounts for.
+    reports.raise_errors(compared)  # Otherwise, all that a failed database accounts for would be listed as unknown.
     missed = [str(field) for field in fields if field not in searched]
     if missed:
         raise CommandError(f"Not compared, because they are on another database: {', '.join(missed)}.")
-    # A failed payment needs no booking. A row counts only where no record disagrees: a declined order has a row too.
+    # A failed payment needs nothing to account for it, and a booked one has its row. But if a record disagrees with the
+    # export, that finding stays, because a declined order has a row too.
     for value in chain(charges.failed, booked):
         if left.get(value) == _UNKNOWN:
             del left[value]
@@ -94,7 +99,7 @@ def _compare_outcomes(status: int | None, *, is_unpaid: bool) -> str | None:
     """Return how the response of a record disagrees with the export, or None if they agree."""
     if status is None:
         return "in flight"
-    # A retry after lost commits leaves a record, even if it fails and books nothing.
+    # A record alone proves no booking. If the database lost the first attempt, a retry may have recorded an error.
     if status >= 400 and not is_unpaid:
         return f"sealed with {status}"
     return None

@@ -1,4 +1,8 @@
-"""Print what ``reconcile --against`` has found."""
+"""Print what ``reconcile --against`` has found in a payment processor's export.
+
+A *value* is the key or reference of a charge. A *finding* is a value that nothing here accounts for, a value that was
+charged more than once, or a charge without a value.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ class Findings:
     failed_later: list[str]
     """The keys whose payment was accepted and has failed since, as a bank debit can. They are no findings."""
     limit: int | None
-    """How many of each kind are listed. So no number of unknown values can displace a double charge."""
+    """How many findings of each kind are listed, or None for all. Each kind has its own, so none hides another."""
 
     @property
     def total(self) -> int:

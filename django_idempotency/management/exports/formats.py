@@ -64,7 +64,7 @@ STRIPE = Format(
     },
 )
 
-# A shop books a session only for money that it keeps.
+# For comparing by Checkout session. A shop books a session only if it keeps the money, so these need no booking.
 _STRIPE_SESSIONS = replace(STRIPE, statuses={**STRIPE.statuses, **_failed("pending", "processing", "refunded")})
 
 _MOLLIE = Format(
@@ -147,7 +147,7 @@ class RowReader:
         return get_cell(row, self._payment_column)
 
     def _has_moved(self, row: list[str]) -> bool:
-        """A separator without quotes moves the cells."""
+        """Return whether the row is longer than the header. An unquoted separator has then shifted its cells."""
         return any(row[self._width :])
 
 
