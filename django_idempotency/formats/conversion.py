@@ -1,4 +1,8 @@
-"""Convert the tables of format 1 to those of migration 0001, in its transaction. Format 1 had no MariaDB."""
+"""Convert the tables of storage format 1 to those of migration 0001, in its transaction, on PostgreSQL or SQLite.
+
+With the setting TOMBSTONES, format 1 kept a *tombstone* for each expired key: a row with its id, which refused a late
+retry for that much longer. It called a partition a *leaf*, and marked its own by a comment on the table.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ WHERE c.relkind = 'r' AND starts_with(obj_description(c.oid, 'pg_class'), %s)
     AND c.relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = 'idempotency_key'::regclass)
 """
 
-# Ids are the same hash in both formats. Format 2 sets the bits of core.keys.uuid8.
+# Ids are the same hash in both formats, but format 2 sets some bits to make it a UUID of version 8.
 _NEW_ID = {
     "postgresql": "encode(set_byte(set_byte(uuid_send(id), 6, get_byte(uuid_send(id), 6) & 15 | 128),"
     " 8, get_byte(uuid_send(id), 8) & 63 | 129), 'hex')::uuid",

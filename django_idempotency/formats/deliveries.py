@@ -1,4 +1,8 @@
-"""Find the records that the recipes for webhooks of format 2 have made."""
+"""Recognise a webhook delivery whose record has storage format 2.
+
+Such a record was made by a *recipe*: code that a project copied from the manual. Its fingerprint covers the payload,
+which today's fingerprint of a delivery leaves out.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from ..storage.encryption import MissingSecret
 
 
 def contents_of_recipes(content: Content) -> Iterator[Content]:
-    """Yield what the recipes compared of a delivery: all of it or, for Stripe, the id."""
+    """Yield each content that a recipe may have hashed: the whole delivery, parsed or not, or only Stripe's id."""
     yield content
     yield from content.as_unparsed()
     if isinstance(body := content.body, JsonBody):

@@ -1,4 +1,7 @@
-"""The fingerprint that format 1 gave a request."""
+"""Compute a request's fingerprint by the rules of storage format 1, to compare a retry with a record of that format.
+
+These rules must never change. A request that has the attribute ``parsers`` is one of the REST framework.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +35,8 @@ from .principals import name_as_format_1
 def fingerprint_of_format_1(request: Any, content: Content, rules: FingerprintRules) -> bytes:
     """Return the fingerprint, or no bytes for a request that format 1 refused.
 
-    :param request: as the view gets it, or None for a function. It has what ``content`` keeps only as a digest.
-    :param content: has what an override of ``get_idempotency_fingerprint`` has changed.
+    :param request: as the view gets it, or None for a function. Forms and uploads are read from it.
+    :param content: the parts of the request that count, after any override of ``get_idempotency_fingerprint``.
     """
     in_path, in_query = _find_version_names(request)
     query = parse_qsl(content.query, keep_blank_values=True, encoding="latin-1")
@@ -55,7 +58,7 @@ def fingerprint_of_format_1(request: Any, content: Content, rules: FingerprintRu
 
 
 def _find_version_names(request: Any) -> tuple[str | None, str | None]:
-    """Return the argument and the query parameter with the version. They were skipped without allowed_versions too."""
+    """Return the names of the URL argument and the query parameter with the API version, which format 1 ignored."""
     scheme: Any = getattr(request, "versioning_scheme", None)
     return (
         scheme.version_param if _inherits(scheme, "URLPathVersioning") else None,
@@ -70,7 +73,7 @@ def _inherits(value: object, name: str) -> bool:
 def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
     arguments = getattr(getattr(request, "resolver_match", None), "kwargs", {})
     for name, text in content.url_kwargs.items():
-        # It compared no path, site, schema or database, and no positional arguments of the REST framework.
+        # Format 1 compared no path, site, schema or database, and no positional arguments of the REST framework.
         if is_part_of_address(name) or (name.isdecimal() and hasattr(request, "parsers")):
             continue
         if isinstance(arguments.get(name), dict | list):
@@ -143,7 +146,7 @@ def _without_parameters(content_type: str | None) -> str:
 
 
 def _compared(fields: Iterable[tuple[str, Any]], rules: FingerprintRules) -> Any:
-    # Not by rules.counts(), to which brackets in a name are a path.
+    # rules.counts() would read a name such as "card[number]" as a nested field, which format 1 did not.
     return rules.prune({**_grouped(fields)})
 
 

@@ -1,4 +1,8 @@
-"""Format 1 named a user by their own model, also a proxy, and a user without a model by the bare name of its class."""
+"""How storage format 1 named the user in a scope, and how its records get today's names.
+
+A name is ``kind:pk``. In format 1, the kind was the label of the user's own model, even of a proxy or a child model, or
+the bare class name of a user without a model. Today it is the label of the parent model, or the class's dotted path.
+"""
 
 from __future__ import annotations
 

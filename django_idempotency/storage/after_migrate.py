@@ -1,4 +1,7 @@
-"""Adapt the tables to what may change after the migrations were applied, such as the arrival of Citus."""
+"""Adapt the tables to what may change after the migrations were applied, such as the arrival of Citus.
+
+For an alias in ``FLAT_DATABASES``, the partitioned table of keys is *flattened*: replaced by one plain table.
+"""
 
 from __future__ import annotations
 
@@ -49,9 +52,10 @@ def _flatten(connection: BaseDatabaseWrapper) -> None:
     """Move all keys into one plain table. Workers that expect partitions refuse each request from then on."""
     with connection.cursor() as cursor:
         cursor.execute(_PARTITIONED)
-        if (is_own := cursor.fetchone()) is None:
-            return
-        if not is_own[0]:
+        if (row := cursor.fetchone()) is None:
+            return  # There are no partitions: the table is flat already, or has not been created.
+        (is_in_own_schema,) = row
+        if not is_in_own_schema:
             raise ImproperlyConfigured(
                 f"{connection.alias!r} sees the keys of another schema. Put only its own into its search_path."
             )

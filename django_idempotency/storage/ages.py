@@ -1,4 +1,8 @@
-"""Queries about claims in flight, and about the ages of keys by the clock of the database."""
+"""Queries about claims in flight, and about the ages of keys by the clock of the database.
+
+A claim is *stale* when its lease has been over for ``stale_after`` seconds, and its ``sweep_after``, if any, has come.
+The functions with names such as ``is_stale`` return conditions for ``filter()``, not booleans.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +25,11 @@ if TYPE_CHECKING:
 
 
 NOT_SEALED = ~Q(state=State.SEALED.value)
-"""For a query by id. With "in flight", PostgreSQL may read all claims of a flat table through its index of states."""
+"""Means "in flight", in a query by id. For ``state = 'in_flight'``, PostgreSQL might use the index on the state of a
+table without partitions, and read all claims."""
 
 SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
-"""The scope of all slots (``claims.slots``). It is hashed into their ids since format 5, so it is fixed."""
+"""The scope of the claims that only limit how many sweeper tasks run. Their ids are hashes of it, so it is fixed."""
 
 
 def claims_by_id(alias: str, ids: Collection[UUID]) -> Keys:

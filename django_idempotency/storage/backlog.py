@@ -1,8 +1,11 @@
-"""The claims that wait for a sweeper or for an answer, by the system that each of them waits for.
+"""The backlog: the unfinished claims that a sweeper chooses from, grouped by the system that each of them waits for.
 
-A system is a text: "system:bank" if the open call has a ``System``, or else "operation:shop.pay", or else
-``NO_OPERATION``. Unless a function says otherwise, it reads a few entries of an index, however many claims wait.
-``backlog_indexes`` defines the indexes and their values. SQLite has none.
+A system is named by a string: "system:bank" if the open call has a ``System``, or else "operation:shop.pay", or else
+``NO_OPERATION``. A claim is *due* when a sweeper may take it over, and *paused* while its ``sweep_after`` puts that
+off. A call that the other system turned away is retried until a *deadline*, so claims near their deadline go first.
+
+Unless a function says otherwise, it reads a few entries of an index, however many claims wait. SQLite has no such
+index. The ``{placeholders}`` in the queries stand for each database's SQL, from ``backlog_sql``.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ logger = logging.getLogger("django_idempotency")
 NO_OPERATION = ""
 
 _CANDIDATES = (10, 100, 1000)
-"""How many claims a sweeper tries. It reads more of them if others have taken or locked them all."""
+"""How many claims ``take_due`` reads in each round. It needs another round if other sweepers have taken them all."""
 
 _URGENT_AT_ONCE = 100
 
@@ -87,7 +90,7 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
     """
     store = store_for(alias)
     now = store.now()
-    since = 0.0
+    since = 0.0  # Claims that became due before this time are skipped, in the first round only.
     if place:
         first = _find_due(alias, system, now, limit=1)
         last = _find_due(alias, system, now, limit=1, reverse=True)
@@ -95,7 +98,7 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
     for limit in _CANDIDATES:
         claims = _find_due(alias, system, now, limit=limit, since=since)
         others = claims[1:]
-        random.shuffle(others)  # Sweepers that have raced for the first one would race for each.
+        random.shuffle(others)  # In the same order, two sweepers would compete for one claim after the other.
         for claim in claims[:1] + others:
             record = store.take_if_stale(claim.id, owner_token, lease=lease, stale_after=claim.stale_after)
             if record is not None:
@@ -115,7 +118,10 @@ def record_deadline(alias: str, record_id: UUID, system: str, *, give_up_at: flo
 
 
 def find_urgent(alias: str, system: str) -> list[UUID]:
-    """Return some due claims whose call can still be saved from being given up, the nearest deadline first."""
+    """Return some due claims whose call can still be saved from being given up, the nearest deadline first.
+
+    This also deletes the outdated deadlines that it meets.
+    """
     now = store_for(alias).now()
     urgent: list[UUID] = []
     with _using_deadlines(alias) as deadlines:
@@ -125,6 +131,7 @@ def find_urgent(alias: str, system: str) -> list[UUID]:
                 ids = read_uncached(near.order_by("give_up_at").values_list("id", flat=True)[:_URGENT_AT_ONCE])
             if not ids:
                 break
+            # A claim has a stale_after of 0 when no call of it is under way, as after one was turned away.
             turned_away = claims_by_id(alias, ids).filter(is_stale(), stale_after=0)
             due = set(read_uncached(turned_away.values_list("id", flat=True)))
             urgent = [record_id for record_id in ids if record_id in due]
@@ -191,7 +198,7 @@ def is_write_conflict(error: DatabaseFailure) -> bool:
 def add_atomic_claims(alias: str) -> None:
     """Add stale ATOMIC claims to the backlog. This reads all claims, so call it once for a whole sweep.
 
-    Such a claim exists only if a view has committed by itself. The index leaves them out, or each request would pay.
+    Such a claim exists only if a view has committed by itself. Indexing all ATOMIC claims would slow each request.
     """
     claims = claims_in_flight(alias).filter(is_stale(), mode=IdempotencyMode.ATOMIC.value, sweep_after=None)
     ids = claims.values_list("id", flat=True)[:500]
@@ -281,7 +288,7 @@ def _using_deadlines(alias: str) -> Iterator[QuerySet[Deadline]]:
 
 @contextmanager
 def _in_index_order(alias: str) -> Iterator[None]:
-    """Keep PostgreSQL from reading and sorting all claims. By statistics from before an outage, that looks cheap."""
+    """Make PostgreSQL use the index. Statistics from before an outage show few claims, so it would sort them all."""
     connection = connections[alias]
     if connection.vendor != "postgresql":
         yield
@@ -295,7 +302,7 @@ def _in_index_order(alias: str) -> Iterator[None]:
                 cursor.execute("SET LOCAL citus.propagate_set_commands = 'local'")
             cursor.execute("SET LOCAL enable_sort = off")
         yield
-        transaction.set_rollback(True, using=alias)  # In a savepoint, only that ends the setting.
+        transaction.set_rollback(True, using=alias)  # Inside an outer block, SET LOCAL would otherwise last.
 
 
 def _read(alias: str, query: str, *, reverse: bool = False, **arguments: Any) -> list[Any]:

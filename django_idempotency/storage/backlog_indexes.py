@@ -1,7 +1,7 @@
 """The indexes that migration 0006 adds. What they hold must never change: that takes a new index and a new migration.
 
-The database computes each value from the stored columns, so the rows of every release are found. An encrypted row has
-an outline of its steps, which is enough.
+They let a sweeper find the unfinished claims that it may take over, which are called *due*. The database computes
+these values from the stored columns, also for an encrypted row, which keeps an outline of its steps in plain text:
 
 ``waits_for``
     The system of the last step that is not done, or else the operation, or else an empty text. It is NULL for a sealed
@@ -26,7 +26,8 @@ from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 DUE_INDEX = "idempotency_backlog_due"
 CALL_INDEX = "idempotency_backlog_call"
 
-# No other query implies this condition. With outdated statistics, it might read this whole index to find one id.
+# This is written so that no other query's WHERE clause implies it. Otherwise, PostgreSQL might choose the partial
+# index for that query, and read all of it to find one id.
 IN_BACKLOG = "CASE WHEN mode = 'atomic' THEN sweep_after ELSE lease_expires_at END IS NOT NULL"
 
 
@@ -98,14 +99,15 @@ def _choose_concurrently(editor: Any, table: str) -> str:
     if not editor.connection.get_autocommit():
         return ""  # django-tenants may migrate a new tenant in the transaction that saves it.
     if table == _PARTITION and _read(editor, _IS_UNUSED, table):
-        return ""  # Nor should a new tenant wait for the transactions of all others.
+        return ""  # The table is empty, as for a new tenant. CONCURRENTLY would wait for all other transactions.
     return "CONCURRENTLY"
 
 
 # --- MariaDB and MySQL: indexes on virtual columns, which are added without a copy of the table ---
 
 _DONE = "json_extract(steps, '$[*].done')"
-# A path has no filters here. In "[true, false, true]", each step after the last open one takes six characters.
+# The index of the last step that is not done. JSON paths cannot filter here, so this measures the text after the last
+# "false" in "[true, false, true]": each later step adds the six characters of ", true".
 _POSITION = f"json_length(steps) - 1 - char_length(substring_index({_DONE}, 'false', -1)) DIV 6"
 
 

@@ -1,4 +1,8 @@
-"""The interface of every store. Each write is one state transition, and applies only in the expected state."""
+"""The interface of a store, which reads and writes the records on one kind of database, and how a row is read.
+
+Each write is one state transition, and applies only in the expected state. The *handler* is the project's view or
+function. ``silence`` is an idle timeout: how long the handler's transaction may go without a statement.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ class Store(Protocol):
     """Whether another connection can renew a lease while the owner's transaction is open."""
 
     limits_silence: bool
-    """Whether ``watch_transaction`` has an effect."""
+    """Whether the database can end an idle transaction, so that ``watch_transaction`` has an effect."""
 
     partitioned: bool
     """Whether a record can only be sealed into a partition for its expiry."""
@@ -287,6 +291,7 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: floa
     except MissingSecret as error:
         if columns["state"] != State.SEALED.value:
             raise
+        # The key still counts as used, but only the status of its response can be read.
         response, progress, missing_secret = RecordedResponse(columns["response_status"], (), None), None, str(error)
     return Record(
         id=columns["id"],

@@ -12,9 +12,9 @@ from ..core.scope import escape_principal
 def of_scope(scope: str) -> Q:
     """Return the condition for the records of one scope or caller.
 
-    :param scope: a whole scope; or a principal, with which its scopes for all endpoints begin; or a user and ``/*``,
-        also for the principals that :func:`~django_idempotency.scopes.by_credential` makes of that user and each
-        credential. A session is none, and counts for the user alone.
+    :param scope: a whole scope, which is a principal, a space and an endpoint. Or only a principal, such as
+        ``auth.user:5``, for all endpoints. Or ``auth.user:5/*``, which also selects the principals that
+        :func:`~django_idempotency.scopes.by_credential` makes for each credential of that user, such as an API key.
     """
     principal = scope.removesuffix("/*")
     separators = [" "]

@@ -14,7 +14,8 @@ from .dialects import Now
 
 def cause_of_claim() -> Case:
     """Return the value of the ``Cause`` of a claim in flight."""
-    # A sweeper records beforehand that it was killed. That is true only once its lease has expired.
+    # A killed sweeper can write nothing, so each one stores the reason "killed" before it begins. While its lease
+    # lasts, that reason only means that it is at work.
     is_being_swept = Q(held_reason__startswith=prefix_of(Cause.SWEEPER_KILLED)) & ~needs_review()
     has_not_failed = Q(held_reason__isnull=True) | is_being_swept
     return Case(

@@ -1,8 +1,9 @@
-"""Make records and effects commit together on Citus.
+"""Make records and effects commit together on Citus, which spreads PostgreSQL over a coordinator and worker nodes.
 
-Citus does not count writes to tables that it does not manage, and it cannot manage two levels of partitions. So an
-effect on one worker would commit first, and stay if the coordinator died before its own commit. Triggers add a write
-that it does count: they delete from an empty table that it manages on the coordinator. It then commits in two phases.
+Citus commits in two phases only if a transaction writes to tables that it manages on several nodes. It cannot manage
+the table of keys, which has two levels of partitions. So a view's write on one worker would commit first, and stay if
+the coordinator died before it committed the record. The triggers here add a write that Citus counts: they delete from
+an empty table that it manages on the coordinator. A table without such a trigger is called *unguarded*.
 """
 
 from __future__ import annotations

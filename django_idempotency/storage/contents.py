@@ -1,10 +1,11 @@
-"""The columns that hold the data of a project. Each store writes and reads them here.
+"""Write and read the columns that hold a project's data: the response, and an operation's parameters and steps.
 
-A response is always encrypted. The progress of an operation is so only under ENCRYPTION_KEYS: SECRET_KEY may be
-replaced without a fallback, and a payment that was charged must still finish.
+A response is always encrypted. Parameters and steps, the *progress*, are encrypted only if ENCRYPTION_KEYS is set:
+SECRET_KEY may be replaced without a fallback, and a payment that was charged must still finish. Each value is bound to
+its ``place``, a string with the record's id, so that it cannot be decrypted after being copied to another row.
 
-An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker of format 2 can read
-neither such headers nor the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
+An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker that knows only storage
+format 2 fails to read such a record, and so refuses the request.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | N
 def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview | None) -> RecordedResponse:
     """:raises CannotDecrypt: its key is missing, or it is damaged."""
     body = None if body is None else bytes(body)
-    if _is_encrypted(headers):  # The body cannot tell: a plain one may consist of any bytes.
+    if _is_encrypted(headers):  # Only the headers show it, because a plain body may consist of any bytes.
         place = f"{id} {status:d}"
         headers = _decrypt_json(headers, f"{place} headers")
         body = None if body is None else decrypt(body, bound_to=f"{place} body", may_be_plain=False)
@@ -56,9 +57,9 @@ _DEEPEST_IN_MARIADB = 31
 def write_progress(id: UUID, progress: Progress, vendor: str = "postgresql") -> tuple[Any, Any]:
     """Return the columns ``parameters`` and ``steps``.
 
-    Encrypted, the first has all of the progress, so that no step can be changed or removed. The second has an outline
-    of each step: SQL counts them, and operators see them without a key. The same is done with progress that is too deep
-    for the column: it is kept as ``[{"text": JSON}]``.
+    With encryption, ``parameters`` holds both as one value, so that no step can be changed or removed. ``steps`` then
+    holds a plain outline of each step, for SQL queries and for operators. Progress that is nested too deeply for a JSON
+    column of MariaDB is stored in the same way, but as ``[{"text": JSON}]``.
     """
     from ..core.progress import outline_of
 

@@ -52,7 +52,7 @@ def encrypt(data: bytes, *, bound_to: str) -> bytes:
 
 @lru_cache(maxsize=1)
 def _make_cipher(key: EncryptionKey, hour: float) -> tuple[bytes, AESGCM]:  # noqa: ARG001 - it renews the cache
-    """With random nonces, an AES key is safe for 2**32 values. A worker encrypts far fewer in an hour."""
+    """Derive a new AES key each hour. With random nonces, one is safe for 2**32 values, far more than an hour has."""
     salt = os.urandom(_SALT_SIZE)
     return salt, _import_cipher()(key.derive_cipher_key(salt))
 
@@ -66,7 +66,7 @@ def _import_cipher() -> type[AESGCM]:
 
 
 def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
-    """Return what :func:`encrypt` has got.
+    """Return the bytes that were passed to :func:`encrypt`.
 
     :param may_be_plain: return a value without the mark as it is. No text or JSON begins with the mark.
     :raises CannotDecrypt: its key is missing, or it is damaged.
@@ -93,7 +93,7 @@ def read_key_id(beginning: bytes) -> bytes | None:
 
 
 def require_key(made: bytes) -> EncryptionKey:
-    """Return the listed key with whose id ``made`` begins, as a keyed fingerprint does.
+    """Return the configured key whose id ``made`` begins with. ``made`` is such an id, or a keyed fingerprint.
 
     :raises MissingSecret: there is none.
     """

@@ -1,6 +1,7 @@
-"""Keys on PostgreSQL in one plain table, which Citus can keep on a worker: what differs from ``portable``.
+"""The store for an alias in ``FLAT_DATABASES``: PostgreSQL with one plain table, which Citus can keep on a worker.
 
-Citus refuses volatile functions in an UPDATE, so the functions that ``postgres`` writes with are of no use here.
+It writes through the ORM, like its base class. It cannot use the SQL functions of ``PostgresStore``, because Citus
+refuses volatile functions in an UPDATE. It adds limits on waiting for locks, idle timeouts, and the renewal of leases.
 """
 
 from __future__ import annotations
@@ -70,7 +71,8 @@ class FlatStore(PortableStore):
             answer = self._unless_taken(claim.max_wait, partial(super().claim, claim), ClaimAnswer(Verdict.WAITED))
         else:
             answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
-        answer.primary = primaries.get(connections[self.alias])  # The claim called now(), which updates this.
+        # This names the server if its commits wait for a standby. The claim has called now(), which looks that up.
+        answer.primary = primaries.get(connections[self.alias])
         if watch_transaction and claim.silence is not None:
             answer.backend_pid = self.watch_transaction(claim.silence)
         if savepoint_after:

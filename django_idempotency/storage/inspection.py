@@ -31,6 +31,7 @@ class Layout:
     denied: tuple[str, ...]
     """Privileges that this role needs for requests, and lacks."""
     may_create: bool
+    """Whether this role can create partitions."""
 
 
 _SERVER = f"""
@@ -151,7 +152,7 @@ def layout(connection: BaseDatabaseWrapper) -> Layout:
 
 
 def flat_layout(connection: BaseDatabaseWrapper) -> Layout | None:
-    """Return ``None`` unless the only keys on the search path are in a table that ``layouts`` has flattened."""
+    """Return ``None`` unless the only keys on the search path are in one plain table, for ``FLAT_DATABASES``."""
     with connection.cursor() as cursor:
         cursor.execute(_FLAT)
         is_flat, has_function, denied = cursor.fetchone()

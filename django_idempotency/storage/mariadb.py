@@ -1,7 +1,8 @@
 """Keys on MariaDB and MySQL: what differs from ``portable``.
 
 Concurrent requests with the same key wait for the first one's uncommitted row. The two servers differ in how that wait
-is limited.
+is limited. The nodes of a Galera cluster share no locks, so there both requests can claim the key. The one that commits
+later has *lost the race*, and gets a deadlock error.
 """
 
 from __future__ import annotations
@@ -136,7 +137,7 @@ class MariaDBStore(PortableStore):
         claim_it = super().claim
         answer = self._unless_taken(claim.id, claim.max_wait, lambda: claim_it(claim), ClaimAnswer(Verdict.WAITED))
         if answer.verdict is Verdict.WAITED:
-            # If a backup has locked the whole table, this raises a lock timeout.
+            # The wait may have been for a backup's lock on the table, not for a duplicate. Then this raises an error.
             connection = connections[self.alias]
             execute_unwrapped(connection, _limit_table_wait(connection, _CHANGE_NOTHING, 0))
         return answer
@@ -213,11 +214,11 @@ class MariaDBStore(PortableStore):
         connection = connections[self.alias]
         if not self.may_be_lost_race(error) or connection.in_atomic_block:
             return False
-        rivals = self._keys.filter(id=claim.id).exclude(owner_token=claim.owner_token)
+        of_other_request = self._keys.filter(id=claim.id).exclude(owner_token=claim.owner_token)
         try:
             catch_up(connection)
             # The rollback may have brought back an expired record.
-            return is_node(connection) and rivals.exclude(expires_at__lte=Now()).exists()
+            return is_node(connection) and of_other_request.exclude(expires_at__lte=Now()).exists()
         except DatabaseFailure:
             return False  # A node that loses the quorum ends its transactions with the same error.
 

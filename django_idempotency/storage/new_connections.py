@@ -6,6 +6,9 @@ free or sealed. In any other case they change nothing, and the functions decide.
 
 A new server process also pays for the first use of each cast and operator. That is why numbers are quoted, and why
 ``state`` is compared as text.
+
+A *message* is several statements that are sent in one round trip. A claim is one: search for a record, insert the claim
+if there is none, and search again. ``Extras`` names what else is sent with it, such as the view's savepoint.
 """
 
 from __future__ import annotations
@@ -36,13 +39,14 @@ PLAIN_CLAIMS = 5
 
 _SAVEPOINT = "idempotency_before_claim"
 
-# Settings stand in for variables, and end with the transaction. PostgreSQL 15 sorts all its settings for each new one,
-# unless that is the last by name. So these begin with zz, and are set in alphabetical order.
+# Plain SQL has no variables, so custom settings carry values from one statement to the next. Each new setting makes
+# PostgreSQL 15 sort them all, unless it is the last by name. So these begin with zz, and are set in alphabetical order.
 _EXCLUSION = "'zz_django_idempotency.constraint_exclusion'"
 _FOUND = "'zz_django_idempotency.found'"
 _LOCK_TIMEOUT = "'zz_django_idempotency.lock_timeout'"
 
-# A database that lacks the functions has another format, in which these statements could miss a record.
+# The cast to regproc fails if the function is missing. Such a database has another storage format, in which these
+# statements could miss a record.
 _PREPARE = f"""
 SELECT {ONLY_LOCAL_SETTINGS}
     pg_backend_pid(), {PRIMARY}, current_setting('transaction_isolation'), 'idempotency_claim_v2'::regproc IS NULL,
@@ -135,9 +139,9 @@ class NewConnectionStore(PostgresStore):
 
     def __init__(self, alias: str) -> None:
         super().__init__(alias)
-        # Behind a pooler, a new connection reuses a server process. The first claim of a process finds out.
+        # True once a claim has shown that there is no pooler, which would give a new connection an old server process.
         self._is_direct = False
-        self._has_other_isolation = False
+        self._has_other_isolation = False  # A claim was not in READ COMMITTED, which the plain statements need.
         self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
         self._has_called_function: WeakSet[Any] = WeakSet()
 
@@ -170,11 +174,11 @@ class NewConnectionStore(PostgresStore):
         try:
             answer = _claim_plainly(connection, claim, extras)
         except _RolledBack:
-            before = None  # It has been sent, and the rollback has kept it.
+            before = None  # extras.before has been sent, and the rollback has kept its savepoint.
         else:
             if answer is not None:
                 return answer
-            before = extras.release_savepoint  # The savepoint of the view is set again, after the claim that counts.
+            before = extras.release_savepoint  # The view's savepoint must be set anew, after the function's claim.
         waited = round(monotonic() - began, 1)  # Rounded, because statements are cached by their text.
         claim = replace(claim, max_wait=claim.max_wait - waited)
         return self._claim_with_function(connection, claim, extras._replace(before=before))

@@ -14,7 +14,7 @@ _REST_OF_STATEMENT = 8 * 1024
 
 
 def require_room_in_packet(connection: Any, value: Any, what: str, *, share: float = 1.0) -> None:
-    """:raises BeyondLimit: as a literal in a statement, these bytes or this JSON need more than a share of a packet."""
+    """:raises BeyondLimit: ``value``, bytes or JSON, needs more than the fraction ``share`` of a packet."""
     if connection.vendor != "mysql":
         return
     size = _measure_literal(value)

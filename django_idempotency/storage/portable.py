@@ -194,6 +194,7 @@ class PortableStore:
         connection = connections[self.alias]
         parameters, steps = write_progress(id, progress, connection.vendor)
         require_room_in_packet(connection, [parameters, steps], "the record of the operation")
+        # A claim stays held until the operation gets beyond its recovery point. A Case without a match gives NULL.
         stands_still = Q(recovery_point=progress.recovery_point)
         with self._durably(lease) if durable else nullcontext():
             advanced = self._owned(id, owner_token, least_steps).update(
@@ -310,7 +311,7 @@ def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]
 
 
 def _one_more(column: str) -> Least:
-    return Least(models.F(column) + 1, models.Value(32767))
+    return Least(models.F(column) + 1, models.Value(32767))  # the largest smallint
 
 
 def _found(keys: models.QuerySet[IdempotencyKey], now: datetime) -> Record | None:

@@ -4,6 +4,9 @@ A claim needs several queries. They are in a function on the server, so that the
 are cached by the server process, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file
 is not edited: the next version of the function is a new file. ``new_connections`` does without them where that is
 faster.
+
+``Store`` in ``base`` documents the methods. ``silence`` is the idle timeout of the view's transaction. The SQL
+``PRIMARY`` identifies the server if its commits wait for a standby, and is added to queries that are sent anyway.
 """
 
 from __future__ import annotations
@@ -138,7 +141,7 @@ class PostgresStore:
         arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
         row = self._row(statement, arguments, first=extras.before, may_begin=extras.may_begin)
         answer, body, backend_pid, primary = row
-        if answer.startswith("{"):
+        if answer.startswith("{"):  # The function returns a record as JSON, or else the name of a verdict.
             return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), backend_pid, primary)
         return ClaimAnswer(Verdict(answer), backend_pid=backend_pid, primary=primary)
 
@@ -179,7 +182,7 @@ class PostgresStore:
         return None  # Leases are not renewed at this level, so the backend pid is not needed.
 
     def _limit_silence_without_query(self, seconds: float) -> None:
-        """Set the limit of ``limit_silence_v2``. A query would fix the snapshot before the view has its locks."""
+        """Set the idle timeout by SHOW and SET. Under REPEATABLE READ, a SELECT would take the snapshot too early."""
         (shown,) = self._first_row("SHOW idle_in_transaction_session_timeout")
         present = int(shown.rstrip(string.ascii_letters)) * _MILLISECONDS[shown.lstrip(string.digits)]
         limit = min(milliseconds(seconds), present or _LONGEST_TIMEOUT)

@@ -37,7 +37,9 @@ PRIMARY = (
 """SQL that identifies the server if its commits wait for a standby. It is added to queries that are sent anyway."""
 
 primaries: WeakKeyDictionary[BaseDatabaseWrapper, str | None] = WeakKeyDictionary()
-"""The last value of ``PRIMARY`` on each connection."""
+"""The last value of ``PRIMARY`` on each connection, stored by whoever has queried it, such as a claim.
+
+It is the time when the server started, or None if commits wait for no standby."""
 
 # Only a transaction that has written to the WAL waits. A logical message does so without a table or a lock.
 _COMMIT = (
@@ -100,7 +102,7 @@ def _find_doubt(connection: BaseDatabaseWrapper, primary: str) -> str | None:
         driver.remove_notice_handler(note)
     if errors := b"".join(result.error_message for result in results):
         return errors.decode(errors="replace").strip()
-    if "SyncRepWaitForLSN" in warned_by:
+    if "SyncRepWaitForLSN" in warned_by:  # This C function of PostgreSQL warns when it stops waiting for the standby.
         return "the wait was cancelled"
     # A pooler can lead to a new primary without an error. Its standby cannot vouch for what the former one had.
     return None if results[0].get_value(0, 0) == primary.encode() else "the primary has changed or restarted"

@@ -19,7 +19,7 @@ from ..scopes import connections_of_tenants
 _Result = TypeVar("_Result")
 
 _PGSCHEMAS = "django_pgschemas"
-"""It stands in the place of an alias, because this package has one schema for all connections."""
+"""Used instead of a database alias, because django-pgschemas has one current schema for all connections."""
 
 
 def read_schemas() -> dict[str, str]:
@@ -32,9 +32,9 @@ def read_schemas() -> dict[str, str]:
 
 @contextmanager
 def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Iterator[None]:
-    """Enter what :func:`read_schemas` has returned.
+    """Activate the schemas that :func:`read_schemas` has returned, and restore the present ones afterwards.
 
-    :param must_exist: also enter the row of the tenant, as the middleware does.
+    :param must_exist: check that the schema exists, and activate the tenant's model instance, as the middleware does.
     :raises NeedsReview: a schema cannot be entered. The queries would go to the public one instead.
     """
     present = read_schemas()
@@ -44,10 +44,10 @@ def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Itera
                 raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {alias!r}")
             is_entered = present[alias] == schema
             if is_entered and _has_row(alias):
-                continue
+                continue  # The tenant's model instance is active already.
             tenant = _load_tenant(alias, schema) if must_exist else None
             if is_entered and tenant is None:
-                continue
+                continue  # The schema is active, and there is no instance to add.
             if alias == _PGSCHEMAS:
                 stack.enter_context(tenant or import_string("django_pgschemas.schema.Schema").create(schema))
                 continue

@@ -2,6 +2,9 @@
 
 Without a key, code that locks, writes and unlocks has committed before it unlocks. In the transaction of a claim it has
 not, so the next holder of the lock would miss its writes. And after a failed query, the unlock would fail too.
+
+So before an unlock on PostgreSQL, ``LockKeeper`` takes the session's locks again as transaction locks, which last until
+the COMMIT. In a broken transaction, it postpones the unlock until after the rollback. On MySQL, it can only warn.
 """
 
 from __future__ import annotations
@@ -46,8 +49,8 @@ _WRITES = """(
 _OWN_LOCKS = "pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
 _BEFORE_SHARED_LOCK = f"SELECT {_WRITES}, EXISTS (SELECT FROM {_OWN_LOCKS} AND mode = 'ShareLock')"  # noqa: S608
 
-# A session always gets a lock that it holds, even if others wait for it. Taking all of them saves parsing the unlock,
-# and prolongs nothing else: the others are either unlocked in this transaction too, or outlast it.
+# This takes every advisory lock of the session again, which never waits, so the unlock need not be parsed for its key.
+# That does no harm to the other locks: they are either unlocked in this transaction too, or outlast it.
 # objsubid is 1 for a lock with one bigint, and 2 for a lock with two integers.
 # A shared lock without a write has nothing to protect, and would keep others from taking it exclusively.
 _HOLD_UNTIL_COMMIT = f"""
@@ -77,7 +80,7 @@ _OLD_SNAPSHOT = (
 class LockKeeper(db.TransparentWrapper):
     """Watches one connection for statements that unlock, from its creation until ``stop``."""
 
-    _warning: str | None = None
+    _warning: str | None = None  # ``stop`` logs it.
 
     _has_kept_lock = False
 
@@ -100,7 +103,7 @@ class LockKeeper(db.TransparentWrapper):
         # Each query passes here, and finding a word is much faster than a regular expression.
         is_about_locks = self._word in text.lower() and self._connection.in_atomic_block
         if is_about_locks and not self._prepare(sql, params, many):
-            return None  # Its own error would replace the exception or the response of the project.
+            return None  # The unlock would fail now, and its error would hide the view's exception or response.
         try:
             return execute(sql, params, many, context)
         except DatabaseFailure as error:
@@ -118,7 +121,8 @@ class LockKeeper(db.TransparentWrapper):
         is_broken = db.cannot_commit(self._connection)
         if _UNLOCK.search(text):
             if is_broken:
-                return not self._postpone(sql, params, many) or _is_handling_temporary_error()
+                is_postponed = self._postpone(sql, params, many)
+                return not is_postponed or _is_handling_temporary_error()
             self._hold_until_commit()
         elif _SHARED_LOCK.search(text) and not is_broken:
             writes, has_shared_lock = self._read_row(_BEFORE_SHARED_LOCK)
@@ -185,7 +189,8 @@ class LockKeeper(db.TransparentWrapper):
 def _is_handling_temporary_error() -> bool:
     """Return ``True`` while an error such as a deadlock propagates.
 
-    A failed unlock is traced back to that error, and gives a 503. Reading the result of a skipped one would give a 500.
+    The unlock is then sent although it fails, because its error is traced back to the deadlock, and gives a 503. If it
+    were skipped, the project's ``fetchone()`` would raise an unrelated error, which gives a 500.
     """
     error = sys.exc_info()[1]
     return isinstance(error, DatabaseFailure) and is_temporary(find_first_failure(error))

@@ -2,6 +2,9 @@
 
 Django would end them only after the view, when a response that is already recorded could still be rolled back. So the
 claim commits them together with its seal, and then opens empty blocks for Django to exit.
+
+A *request atomic* is the ``Atomic`` object that Django has entered for one database. ``RequestTransactions`` documents
+the methods.
 """
 
 from __future__ import annotations
@@ -83,7 +86,7 @@ class AtomicRequests(RequestTransactions):
     def commit(self, last: str | None = None) -> None:
         earlier = [block.connection for alias, block in self.blocks.items() if alias != last and block.outermost]
         if last is not None and earlier:
-            # The first to commit needs no check: if it fails, nothing is committed.
+            # earlier[-1] commits first, so it needs no check: if it fails, nothing is committed.
             for connection in (*earlier[:-1], connections[last]):
                 check_constraints(connection)
             for block in self.blocks.values():

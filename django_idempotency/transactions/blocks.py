@@ -27,7 +27,7 @@ class Block:
     """
 
     savepoint: Savepoint | None = None
-    """The savepoint after the claim, if the claim is in this transaction."""
+    """The savepoint after the claim. An ATOMIC claim sets it, to undo the view's writes and still keep the key."""
 
     pre_claim_savepoint: SentSavepoint | None = None
     """With ATOMIC_REQUESTS, the savepoint between the project's earlier writes and the claim.
@@ -36,13 +36,14 @@ class Block:
     """
 
     fault: str | None = None
+    """What project code has done to this transaction, as ``find_fault`` found it. None while it is intact."""
 
     def __init__(self, connection: BaseDatabaseWrapper, atomic: transaction.Atomic | None = None) -> None:
         if atomic is None:
             atomic = transaction.atomic(using=connection.alias)
             atomic.__enter__()
         self.connection, self.atomic, self.driver = connection, atomic, connection.connection
-        self._opened, self._expected = db.pin(connection)
+        self._opened, self._expected = db.pin(connection)  # Django's open blocks and savepoints, before and after.
         self.outermost = len(self._opened.blocks) == 1
         """Whether the block ends with a COMMIT. Within a TestCase, it ends with a savepoint."""
 

@@ -82,7 +82,7 @@ def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, con
     :param owner: the id of the process that made the claim. A forked child needs a connection of its own.
     :raises TransactionConflict: the connection was lost, so a retry can succeed.
     """
-    is_dropped = connection.connection is None and not db.was_closed(connection)  # by a backend, as it was dead
+    is_dropped = connection.connection is None and not db.was_closed(connection)  # A backend found it dead.
     if not connection.in_atomic_block or os.getpid() != owner:
         connect()
     elif is_dropped or has_lost_connection(connection):
@@ -127,7 +127,7 @@ def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[],
 def _bypass_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Use a connection that is not from the pool. After a restart of the server, a pool can hand out broken ones."""
     if connection.vendor != "postgresql" or connection.connection is not None:
-        yield  # the present connection works, and a request uses no second one
+        yield  # Only PostgreSQL has a pool. And a connection that is still open works, so no second one is needed.
         return
     with own_connection(connection.alias) as new:
         connections[connection.alias] = new

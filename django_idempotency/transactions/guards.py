@@ -1,4 +1,9 @@
-"""Keep the transactions of a claim from changing what the project's own code does with its connections."""
+"""Keep the transactions of a claim from changing what the project's own code does with its connections.
+
+A view that would run in autocommit without a key runs in a transaction with one. Three things could then go wrong: a
+reconnect would lose its writes, an advisory lock would be released before they commit, and a rollback would undo a
+``RESET`` of its tenant. ``ConnectionGuards`` installs a guard against each, and the claim calls it at each stage.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +60,7 @@ class ConnectionGuards:
 
     def prepare_end(self) -> None:
         """Call this before the COMMIT or the ROLLBACK."""
-        self.patches.is_ending = True
+        self.patches.is_ending = True  # From now on, closing a server-side cursor sends no statement.
         if self._resets:
             self._resets.stop_watching()
 

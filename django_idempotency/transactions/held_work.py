@@ -1,4 +1,8 @@
-"""Let the outbox act just before the COMMIT of a claim, and after the end of its transaction."""
+"""Let the outbox act just before the COMMIT of a claim, and after the end of its transaction.
+
+A Celery message that a view sends after a write is *held*: it waits for the COMMIT. The core may not import the outbox,
+so the outbox registers such messages here.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,14 @@ from typing import Protocol
 class HeldWork(Protocol):
     """The messages of Celery that wait for one COMMIT."""
 
-    def drop(self, hooks: list[object]) -> None: ...
+    def drop(self, hooks: list[object]) -> None:
+        """Let a rollback discard the messages that these ``on_commit`` hooks would send."""
 
-    def store(self) -> None: ...
+    def store(self) -> None:
+        """Write the messages into the transaction that is about to commit."""
 
-    def settle(self, *, is_commit_in_doubt: bool = False) -> None: ...
+    def settle(self, *, is_commit_in_doubt: bool = False) -> None:
+        """After the transaction has ended, send the messages that must survive a rollback."""
 
 
 held_work: dict[object, HeldWork] = {}

@@ -35,7 +35,7 @@ class RequestTransactions:
     """Whether the claim has joined its caller's transaction, so that the caller decides when it commits."""
 
     has_project_failed = False
-    """Whether a database error came from the project's own constraint or hook, rather than from an outage."""
+    """Whether a database error came from the project's own constraint or hook. It is then not answered as an outage."""
 
     def __init__(self, on_reopen: Callable[[], None] | None = None, *, joins: bool = False) -> None:
         self.on_reopen = on_reopen
@@ -82,7 +82,7 @@ class RequestTransactions:
 
     def isolate_hooks(self) -> dict[str, list[Any]]:
         """Keep a failing ``on_commit`` hook from cancelling the others. Return the hooks of each alias that commits."""
-        store_held_work(self)  # The hook of a held task must even survive a crash.
+        store_held_work(self)  # Celery messages that wait for the COMMIT get rows, to survive a crash too.
         return {alias: isolate_hooks(block.connection) for alias, block in self.blocks.items() if block.outermost}
 
     def commit(self, last: str | None = None) -> None:

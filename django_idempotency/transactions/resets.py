@@ -4,9 +4,9 @@ A project may choose a tenant with ``SET`` before the claim, and ``RESET`` it af
 back the transaction, and PostgreSQL undoes the ``RESET`` with it. The connection would then keep the tenant.
 
 ``RESET``, ``SET ... TO DEFAULT`` and a ``SET`` or ``set_config()`` to an empty value are repeated. After any other
-``SET``, such as ``SET search_path TO public``, the connection is closed at the end of the request instead. So it is
-after ``CALL``, ``DO`` or ``callproc()``, whose code may reset anything. A reset inside a function that a plain query
-calls goes unnoticed.
+``SET``, such as ``SET search_path TO public``, the connection is closed at the end of the request instead. The same
+happens after ``CALL``, ``DO`` or ``callproc()``, whose code may reset anything. A reset inside a function that a plain
+query calls goes unnoticed.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _RESET = re.compile(
     )""",
     re.IGNORECASE | re.VERBOSE,
 )
-# A statement begins after a semicolon or a comment. To find too much costs only a connection.
+# Matches any SQL that may change a setting. A false match only closes a connection needlessly.
 _SETTING = re.compile(r'(^|;|\*/|--.*\n)\s*(SET|RESET|CALL|DO)\b|\bset_config"?\s*\(', re.IGNORECASE)
 _LOCAL = re.compile(r"\s*(SET\s+LOCAL\s.*|SELECT\s+set_config\s*\([^()]*,\s*true\s*\)\s*)", re.IGNORECASE)
 
@@ -50,8 +50,8 @@ class Resets(db.TransparentWrapper):
     def __init__(self) -> None:
         db.report_procedures()
         self._watched: list[BaseDatabaseWrapper] = []
-        self._noted: list[tuple[BaseDatabaseWrapper, str]] = []
-        self._unrepeatable: set[BaseDatabaseWrapper] = set()
+        self._noted: list[tuple[BaseDatabaseWrapper, str]] = []  # the resets to repeat
+        self._unrepeatable: set[BaseDatabaseWrapper] = set()  # the connections to close instead
 
     def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
         self.stop_watching()
@@ -76,6 +76,7 @@ class Resets(db.TransparentWrapper):
                     connection.close()
 
     def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:
+        """``cursor.callproc()`` bypasses execute wrappers, so it is patched to call this."""
         if name == "set_config" and len(params or ()) == 3:
             self._read(connection, "SELECT set_config(%s, %s, %s)", params)
         else:
@@ -105,7 +106,7 @@ class Resets(db.TransparentWrapper):
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]
         elif all(map(_LOCAL.fullmatch, statements)):
-            self._forget_noted()
+            self._forget_noted()  # A SET LOCAL ends with the transaction, so it matters only after a reset.
         else:
             self._give_up(connection)
 

@@ -111,6 +111,7 @@ def close_if_left_open(connection: BaseDatabaseWrapper) -> None:
 
 @contextmanager
 def transaction_on(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Like ``atomic()``, for a separate connection, which Django cannot look up by its alias."""
     connection.set_autocommit(False)
     try:
         yield
@@ -174,7 +175,7 @@ def require_same_transaction(connection: BaseDatabaseWrapper) -> None:
     if connection.vendor != "mysql":
         return
     blocks, savepoints = db.read_nesting(connection)
-    # Releasing the mark would release all savepoints. This is called again when they have ended.
+    # Releasing our savepoint would release all later ones too. While there are any, a later call does the check.
     if not any(savepoints) and blocks and blocks[0] in _marked:
         release_savepoint(connection, lambda: execute_unwrapped(connection, f"RELEASE SAVEPOINT {_BEGINNING}"))
         mark_beginning(connection)

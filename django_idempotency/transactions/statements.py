@@ -53,7 +53,7 @@ class Update(NamedTuple):
     params: Sequence[Any]
 
     def find_values(self, quoted_table: str, quoted_column: str, pk: object) -> Iterator[object]:
-        """Yield the plain value that it gives to this column, if it names the primary key."""
+        """Yield the value that this UPDATE sets the column to, if that is a parameter and ``pk`` is in its WHERE."""
         assignments = self.sql.partition(" WHERE ")[0]
         before, is_assigned, _ = assignments.partition(f" {quoted_column} = %s")
         is_of_table = self.sql.startswith(f"UPDATE {quoted_table} ")

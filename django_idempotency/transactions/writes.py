@@ -3,6 +3,9 @@
 The statements are noted as they pass, and read only when somebody asks, because most requests succeed. If they show
 nothing, the server is asked for what they cannot show, such as the work of a stored function. On MariaDB, MySQL and
 databases outside the transaction, a write that bypasses Django's cursors stays unseen.
+
+The *handler* is the view itself. What runs after it, such as a middleware that logs the request, is watched too, but
+its writes are only *incidental*: a retry may repeat them. So are writes to *bookkeeping* tables, such as sessions.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from .on_commit import has_new_hooks
 from .state import is_begun, is_busy
 
 _MOST_UNREAD = 50
-"""This saves memory in a large import."""
+"""How many statements are kept before they are parsed. The limit saves memory in a view that sends thousands."""
 
 # A transaction, and each savepoint in it, gets an id when it writes, and holds a lock on that id. If the write was in a
 # block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
@@ -47,8 +50,7 @@ class Written(Enum):
     NOTHING = auto()
 
     INCIDENTAL = auto()
-    """Only what a retry may write again: sessions, the database cache, this package's tables, and whatever follows
-    the handler, such as a log of requests. It waits for the COMMIT."""
+    """Only what a retry may write again: sessions, the database cache, this package's tables, or a log of requests."""
 
     EFFECT = auto()
     """What a retry must not repeat."""
@@ -60,14 +62,14 @@ class _Changes:
 
     effect_table: str | None = None  # The first table of the project that the handler has written to.
     incidental_tables: frozenset[str] = frozenset()
-    called_names: frozenset[str] = frozenset()
+    called_names: frozenset[str] = frozenset()  # Any of these may be a stored function that writes.
 
 
 class _Log:
     """Follows the statements and the savepoints of one connection."""
 
     has_seen_write = False
-    """Even one that was rolled back."""
+    """Whether any statement has written, even one that was rolled back."""
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self.connection = connection
@@ -116,7 +118,7 @@ class _Log:
 class _Transaction:
     """One of the transactions that the code runs in, as it was before that code."""
 
-    has_hook_of_handler = False
+    has_hook_of_handler = False  # Whether the handler has called on_commit(). Set by Writes.leave_handler().
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self.connection = connection
@@ -141,7 +143,7 @@ class _Transaction:
         with self.connection.cursor() as cursor:
             cursor.execute(_LOCKS)
             ids, locked = cursor.fetchone()
-        # The claim comes before the innermost savepoint or transaction, so all others have an id already.
+        # The claim's INSERT has given an id to each level but the innermost. Only a later write adds one more.
         if ids <= self._savepoints:
             return Written.NOTHING
         unexplained = set(locked or ()) - log.changes.incidental_tables
@@ -158,14 +160,14 @@ class Writes(db.TransparentWrapper):
     """Whether a statement has failed in one of the transactions, outside the code's own ``atomic()`` blocks."""
 
     _is_in_handler = True
-    _has_other_effect = False
-    _failed: tuple[tuple[BaseDatabaseWrapper, object], ...] = ()
+    _has_other_effect = False  # Set by note_effect().
+    _failed: tuple[tuple[BaseDatabaseWrapper, object], ...] = ()  # The latest statements that have failed.
 
     def __init__(self, in_transaction: Iterable[BaseDatabaseWrapper]) -> None:
         db.report_procedures()
         self._transactions = {each: _Transaction(each) for each in in_transaction}
         self._logs: dict[BaseDatabaseWrapper, _Log] = {}
-        self._unread: list[tuple[BaseDatabaseWrapper, object, int, bool]] = []
+        self._unread: list[tuple[BaseDatabaseWrapper, object, int, bool]] = []  # connection, sql, rowcount, by_handler
         self._watched: list[list[Any]] = []
         for connection in self._transactions:
             self.watch(connection)
@@ -213,7 +215,7 @@ class Writes(db.TransparentWrapper):
         self._has_other_effect |= self._is_in_handler
 
     def enter_handler(self) -> None:
-        """A batch calls its handler for each item."""
+        """Count writes as the handler's again. A batch request calls its handler once for each item."""
         self._is_in_handler = True
 
     def leave_handler(self) -> None:

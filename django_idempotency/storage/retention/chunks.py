@@ -1,4 +1,8 @@
-"""Go through sealed records chunk by chunk, where no index helps: each statement is short, however many there are."""
+"""Split the sealed records into querysets, or *chunks*, so that a search without an index runs as short statements.
+
+A plain table is split by ranges of ids. A partition is split by *blocks*, the pages of its file, and its ``size`` is
+their number. PostgreSQL's column ``ctid`` says where a row is stored, as ``(block, position)``.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Create partitions ahead, so that each record finds one when it is sealed. ``intervals`` computes which ones.
+"""Create partitions ahead, so that each record finds one for its expiry time when it is sealed.
 
-``migrate``, a scheduled task and a command do this. A request that lacks a partition creates it on its own connection:
-where a pool has no second one to give, the request would wait for others to end, perhaps for itself.
+The *reach* is the latest expiry time up to which partitions exist without a gap. ``migrate``, a scheduled task and a
+command extend it. A request that still lacks a partition creates it on the connection that it has, because it could
+wait for ever for a second one from a pool.
 """
 
 from __future__ import annotations
@@ -58,12 +59,12 @@ def make_in_emergency(alias: str, retention: timedelta, *, has_caller: bool = Fa
 
     The caller must commit at once: until then, other requests that lack a partition have to wait.
 
-    :param has_caller: it cannot, because the transaction is that of its caller. None are created.
+    :param has_caller: a ``@once`` function has joined its caller's transaction, so it cannot commit. This only raises.
     :raises StoreUnavailable: they could not be created. The message names the command to run.
     """
     from .. import inspection  # A worker with partitions made ahead never needs it.
 
-    forget_reach(alias)  # and do not note the new one, since a ROLLBACK would remove these partitions
+    forget_reach(alias)  # The new reach is not cached either, because a ROLLBACK would remove these partitions.
     why, command = "and this role may not create one", "partitions"
     try:
         if has_caller:

@@ -1,4 +1,7 @@
-"""Compute which partitions there should be. The time is an argument, so that a test can choose any midnight."""
+"""Compute which partitions there should be. The time is an argument, so that a test can choose any midnight.
+
+Each partition holds the sealed records that expire in one *interval* of whole days.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ class Interval:
 
 
 def interval_length(max_retention: timedelta) -> timedelta:
-    return max(_DAY, _DAY * -(-max_retention // (_INTERVALS * _DAY)))
+    return max(_DAY, _DAY * -(-max_retention // (_INTERVALS * _DAY)))  # The two minus signs round up.
 
 
 def horizon(now: datetime, max_retention: timedelta) -> datetime:

@@ -1,6 +1,7 @@
 """Remove expired records: drop partitions, or delete rows from a table without partitions.
 
-``rules`` decides which partitions go, and ``removal`` has the steps.
+A partition is marked by a comment, detached, and then dropped. An interrupted DETACH leaves it *pending*, and the next
+*pruner*, a process that runs this, goes on from there. ``rules`` decides which partitions go.
 """
 
 from __future__ import annotations
@@ -248,7 +249,7 @@ def _delete(alias: str, expired: QuerySet[IdempotencyKey], progress: ShowProgres
             if start and connections[alias].vendor == "sqlite":
                 time.sleep(_PAUSE_SECONDS)
             with transaction.atomic(using=alias):
-                # The condition holds again here: a key may have been claimed anew since it was found.
+                # Filter by expiry again, because a key may have been claimed anew since it was found.
                 deleted += _delete_chunk(alias, expired.filter(id__in=ids[start : start + _CHUNK]))
             hit_failpoint("after_chunk")
             progress(deleted, len(ids))

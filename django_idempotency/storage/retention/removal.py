@@ -105,7 +105,7 @@ def find_obstacle(connection: BaseDatabaseWrapper, name: str) -> str | None:
 
 
 def mark(connection: BaseDatabaseWrapper, name: str) -> None:
-    """Note on a partition that its removal has begun. A detached one without this note was detached by hand."""
+    """Say in the table's comment that its removal has begun. A detached one without this mark was detached by hand."""
     with _short_transaction(connection) as cursor:
         cursor.execute(f"COMMENT ON TABLE {name} IS '{REMOVING}'")
 
@@ -123,11 +123,11 @@ def detach(connection: BaseDatabaseWrapper, name: str) -> None:
         with suppress(DatabaseFailure):
             _unmark_attached(connection, name)
         raise
-    mark(connection, name)  # Behind a pooler, another pruner may have given up meanwhile, and removed the note.
+    mark(connection, name)  # Behind a pooler, another pruner may have given up meanwhile, and removed the mark.
 
 
 def _unmark_attached(connection: BaseDatabaseWrapper, name: str) -> None:
-    """Remove the note if no detachment has begun: a person may detach the partition next, in order to keep it."""
+    """Remove the mark if no detachment has begun: a person may detach the partition next, in order to keep it."""
     with _short_transaction(connection) as cursor:
         cursor.execute(f"LOCK TABLE {name} IN SHARE UPDATE EXCLUSIVE MODE")  # DETACH needs this lock too.
         cursor.execute("SELECT FROM pg_inherits WHERE inhrelid = %s::regclass AND NOT inhdetachpending", (name,))
