@@ -24,7 +24,7 @@ class IdempotencyConfig(AppConfig):
         from django.contrib.auth.signals import user_login_failed
         from django.db.models.signals import post_migrate, pre_migrate, pre_save
 
-        # Importing what counts or notices logins lets it listen.
+        # The modules logins and counting are imported only because that connects their signal receivers.
         from . import failpoints
         from .claims.early_tasks import watch_queues
         from .conf import current, problems

@@ -27,7 +27,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 _of_thread: ContextVar[Sequence[BaseDatabaseWrapper]] = ContextVar("connections_of_thread", default=())
-"""The connections of the thread that waits for asynchronous code."""
+"""The connections of the thread that waits in ``to_sync``. It is empty unless DJANGO_ALLOW_ASYNC_UNSAFE is set."""
 
 
 async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
@@ -55,12 +55,12 @@ def to_sync(function: Callable[..., Awaitable[_T]]) -> Callable[..., _T]:
         try:
             return await function(*args, **kwargs)
         finally:
-            watch.close()  # Not by "with", which a frozen exception cannot pass.
+            watch.close()  # In a "with", ExitStack could assign to the exception, which a frozen dataclass refuses.
 
     def wait(*args: Any, **kwargs: Any) -> _T:
-        # Without this variable, Django itself refuses queries in the event loop.
+        # Django refuses queries in the event loop, unless this variable is set. Only then must we watch for them.
         of_thread = connections.all() if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE") else []
-        # Anew each time: before asgiref 3.12, it keeps the event loop of another request, which ends under WSGI.
+        # Wrap for each call: before asgiref 3.12, a wrapper keeps an earlier request's event loop, which WSGI closes.
         return async_to_sync(run)(of_thread, *args, **kwargs)
 
     return wait
@@ -76,7 +76,7 @@ def _watch_event_loop(of_thread: Sequence[BaseDatabaseWrapper]) -> ExitStack:
 
 
 def _refuse_beside_transaction(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-    """:raises SynchronousOnlyOperation: each retry would commit the query again, or it would wait for the view."""
+    """Refuse a query outside the view's transaction. Each retry would repeat it, or the view's locks would block it."""
     if any(each.in_atomic_block and each.alias == context["connection"].alias for each in _of_thread.get()):
         raise SynchronousOnlyOperation(
             "This query would run outside the transaction of the idempotency key, because the event loop has its own "

@@ -27,7 +27,7 @@ logger = logging.getLogger("django_idempotency")
 
 
 class _MayPass(Exception):
-    """Another attempt can get another response."""
+    """Raised for a temporary failure, such as 503, to make httpx_retries send the request again."""
 
 
 def _check_whether_final(response: Response) -> None:
@@ -54,7 +54,10 @@ def _may_resend(request: Request | None) -> bool:
 
 
 class _UntilDeadline(Retry):
-    """In ``Retry`` itself, Retry-After replaces the backoff, and ``total_timeout`` counts only the pauses."""
+    """Retries until ``total_timeout`` has passed, and pauses for the longer of the backoff and Retry-After.
+
+    ``Retry`` itself counts only the pauses against that time, and lets Retry-After replace the backoff.
+    """
 
     _ends_at = inf
 

@@ -84,7 +84,7 @@ _CONVERTERS: dict[type, Callable[[object], object]] = {
 
 
 class _ImportedLater(SimpleLazyObject):  # type: ignore[type-arg]
-    """Stands for a dotted path while Django starts: its module may need models, or be the one that asks."""
+    """Imports a dotted path on first use. While Django starts, its module may need models, or be half imported."""
 
     def __call__(self, *args: Any) -> Any:
         return super().__getattr__("__call__")(*args)
@@ -411,7 +411,7 @@ class Settings:
         return resolved
 
     def find_honoured_methods(self, policy: IdempotencyPolicy) -> frozenset[str]:
-        """Return the methods whose keys count under ``policy``. They include those that need a key."""
+        """Return the methods that are protected if a request has a key. By default, PUT and DELETE are among them."""
         if policy.methods is not None:
             return frozenset(policy.methods)
         # In PHASED mode, a handler without an operation cannot be recorded. And a function that finds the key of a POST
@@ -423,7 +423,7 @@ class Settings:
 
 
 class SettingsWithTombstones(Settings):
-    """Keeps each record for as long as its tombstone would have refused the key. A late retry is replayed."""
+    """Adds TOMBSTONES to each retention. For that long, storage format 1 kept a marker that refused an expired key."""
 
     def __init__(self, values: dict[str, Any]) -> None:
         self._without = Settings(values)

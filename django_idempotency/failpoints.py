@@ -1,7 +1,8 @@
 """Places at which a test can kill, stop or pause the process. They do nothing unless FAILPOINTS_ENABLED is set.
 
 ``IDEMPOTENCY_FAILPOINTS="before_seal:kill@/tmp/once,after_claim:wait@/tmp/here"`` sets them. With ``@path``, kill, stop
-and raise act only in the first process that reaches them. So the worker that replaces a killed one survives.
+and raise act only in the first process that reaches them. So the worker that replaces a killed one survives. The action
+wait creates the file ``<path>.reached``, and pauses until the test creates ``<path>.go``.
 """
 
 from __future__ import annotations

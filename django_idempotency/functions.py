@@ -1,4 +1,8 @@
-"""``@once``: a function that takes effect once for each key. A repeated call returns the recorded result."""
+"""``@once``: a function that takes effect once for each key. A repeated call returns the recorded result.
+
+A call is treated like a request: the function's name is the endpoint, its tenant is the principal, its arguments are
+the body, and its result is recorded as a response. ``run_under_key`` claims the key, and runs or replays the call.
+"""
 
 from __future__ import annotations
 
@@ -108,8 +112,8 @@ def once(
             return wraps(function)(to_async(protected))
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
-        # Without the longer default of the retention: the outbox must not count on it, because the worker that has run
-        # a task may write format 7, which has the shorter one.
+        # IdempotentTask and the outbox read the next two. This policy lacks the default retention of seven days, which
+        # the outbox must not count on: a worker that still writes format 7 keeps its records only for RETENTION.
         protected.once_policy = policy  # type: ignore[attr-defined]
         protected.once_has_template = isinstance(key, str)  # type: ignore[attr-defined]
         return protected
@@ -183,9 +187,9 @@ def _build_tenant_reader(tenant: object, signature: Signature) -> _Reader:
 
 
 def _other_task(task: Any, protected: Any, name_in_records: str) -> str | None:
-    """Return the name of a task, unless Celery has made it from the present or the former path of ``protected``.
+    """Return the task's name if the endpoint must include it, because several tasks may share one function or method.
 
-    Several tasks can share a method or a bound function, and differ in what they do.
+    Return None without a task, or if its name only repeats the function's dotted path or its name in records.
     """
     if task is None:
         return None
@@ -282,7 +286,8 @@ def _register(name: str, function: Any) -> None:
     known = _functions.get(name, origin)
     # Functions of one module can have the same path, such as handlers that are all called "_".
     imported_again = module is None or known.module is not module
-    if known[:2] != origin[:2] or not (imported_again or known.definition is origin.definition):
+    is_same_place = (known.path, known.file) == (origin.path, origin.file)
+    if not (is_same_place and (imported_again or known.definition is origin.definition)):
         raise PolicyError(f"@once: {path} and {known.path} are both named {name!r}. Give each its own name.")
     _functions[name] = origin
 
@@ -290,7 +295,7 @@ def _register(name: str, function: Any) -> None:
 def run_under_key(
     request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer], function: Callable[..., Any] | None = None
 ) -> Answer:
-    """:param function: the function under ``@once``, which may be a task."""
+    """Claim the key and call ``act``, or return the recorded answer. ``function`` is the one under ``@once``."""
     connection = connections[database_for(policy, request.scope)]
     transactions = RequestTransactions(joins=True)
     nesting = db.read_nesting(connection)
@@ -301,12 +306,13 @@ def run_under_key(
         else:
             answer = _act(claimed, policy, act)
     except InProgress as error:
-        # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
+        # After a deadlock, MariaDB has rolled back the caller's writes too. A caller who skips InProgress must know.
         if connection.in_atomic_block and connection.get_rollback():
             raise TransactionConflict from error
         raise
     finally:
-        # A time limit can come between any two statements. What the process writes next would never be committed.
+        # A task's time limit can raise anywhere, and leave the claim's transaction open. End it, or nothing that this
+        # process writes later would be committed.
         claim = find_current_claim()
         if claim is not None and claim.transactions is transactions:
             claim.abandon()

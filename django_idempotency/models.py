@@ -153,8 +153,9 @@ class OldestInFlight(models.Model):
 
 
 class Deadline(models.Model):
-    """When a call that was turned away is given up. An index on the keys would make each request pay for this order.
+    """When an operation gives up a call that the other system keeps turning away. A sweep takes the nearest first.
 
+    It is a table of its own, because an index for this order on the table of keys would slow down each request.
     A row has the id of its claim, and may outlive it. Times are seconds since the epoch, by the clock of the database.
     """
 

@@ -1,4 +1,8 @@
-"""Send the HTTP request of a call with httpx or requests, and tell the operation how it ended."""
+"""Send the HTTP request of an operation's call with httpx or requests, and tell the operation how it ended.
+
+Unless it succeeds, a call is *declined* (refused for good, as a card is), *not executed* (certainly without effect, so
+it may be sent again), or unclear. Any exception other than ``Declined`` and ``NotExecuted`` means unclear.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +81,7 @@ def _explain_status(status: int, *, is_turned_away: bool) -> LoggableError:
         advice = "; check the API key and its rights" if status in REFUSED_CREDENTIALS else ""
         error = TurnedAway(f"turned away with the HTTP status {status}{advice}")
     else:
-        # Not for a 5xx, which can follow a charge, so that nobody should list it.
+        # A 5xx can follow a successful charge, so do not advise listing it as declined.
         advice = ", and declined= does not list it" if 400 <= status < 500 else ""
         error = UnclearResponse(f"the HTTP status {status} does not show whether the request was executed{advice}")
     if blames_request(status):
@@ -128,6 +132,7 @@ def _send_with_httpx(client: Any, method: str, url: str, options: dict[str, Any]
         if is_traced or isinstance(error, unsent) or has_failed_to_prepare(error):
             raise NotExecuted(_NO_RESPONSE) from error
         raise
+    # Digest authentication sends the request again after a 401. That is no retry.
     challenges = sum(earlier.status_code == 401 for earlier in response.history)
     return response, sends - challenges > 1
 
@@ -148,7 +153,7 @@ def _has_never_connected(session: Any, url: str, error: Exception) -> bool:
 
     failed_url = getattr(getattr(error, "request", None), "url", "")
     if not failed_url.lower().startswith(requote_uri(url).lower()):
-        return False  # The session has made a request of its own.
+        return False  # Another request has failed, such as one that a hook of the session has sent.
     # The error is only that of the last retry.
     return has_failed_to_connect(error) and session.get_adapter(url).max_retries.total == 0
 

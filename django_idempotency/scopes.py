@@ -1,4 +1,9 @@
-"""Find the principal of a request. The functions that begin with ``by_`` are for the ``scope`` of a policy."""
+"""Find the principal of a request: the caller who owns its key, as a *name* such as ``auth.user:5``.
+
+A retry must get the same name, and no two callers may share one. Where that is in doubt, the name is None. A *guest* is
+a visitor who is not logged in, and is named after their session. A *credential* is the API key or the token in
+``request.auth``. The functions that begin with ``by_`` are for the ``scope`` of a policy.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +64,7 @@ def _aliases_of_tenants() -> list[str]:
 
 @cache
 def _maker_of_guests() -> Any:
-    """Return the class or function by which the project's settings give a user to all strangers, or None."""
+    """Return the class or function that makes ``request.user`` if nobody is authenticated, or None if none is set."""
     guest = getattr(settings, "REST_FRAMEWORK", {}).get("UNAUTHENTICATED_USER")
     return import_string(guest) if isinstance(guest, str) else guest
 
@@ -95,7 +100,7 @@ def by_user(request: Any) -> str | None:
 
 
 def is_authenticated(request: Any) -> bool:
-    """A user without an id counts too."""
+    """Return whether the request has an authenticated user, even one without an id, whom ``by_user`` cannot name."""
     return bool(getattr(getattr(request, "user", None), "is_authenticated", False)) and not _is_guest(request)
 
 
@@ -129,7 +134,7 @@ def _read_id(user: Any, name: str) -> Any:
 
 
 def _is_guest(request: Any) -> bool:
-    """The guest is the user that the project's settings give to all strangers."""
+    """Return whether the user is the project's UNAUTHENTICATED_USER, which may have ``is_authenticated`` set."""
     make = _maker_of_guests()
     if make is None or would_authenticate(request, "authenticator"):
         return False
@@ -139,10 +144,10 @@ def _is_guest(request: Any) -> bool:
 
 
 GUEST_NAME = "_idempotency_guest_name"
-"""The attribute in which a session keeps the name of its guest, or None, until the request ends."""
+"""The attribute of ``request.session`` that caches the guest's name, because the view may replace the session's key."""
 
 _GUEST_ID = "_idempotency_guest_id"
-"""The key of a random value in the session of a guest."""
+"""The key of a random value that makes Django save a guest's session. With signed cookies, it also names the guest."""
 
 _KEY_OF_DJANGO = re.compile(r"[a-z0-9]{32}")
 
@@ -167,12 +172,12 @@ def remember_guest(request: Any) -> None:
 
 
 def name_session(secret: str) -> str:
-    # Not by SECRET_KEY, whose rotation would let retries run again.
+    # The hash does not use SECRET_KEY: rotating that would rename each guest, whose retries would then run again.
     return f"session:{sha256(f'idempotency {secret}'.encode(errors='replace')).hexdigest()[:32]}"
 
 
 def name_guest(request: Any) -> str | None:
-    """Return the name of the session as it is now, or None if the client cannot know that session yet."""
+    """Return the guest's name, or None if the client has no cookie for this session yet. This may add a guest id."""
     session = request.session
     guest_id = session.get(_GUEST_ID)  # This loads the session, which drops a key that is made up or has expired.
     if isinstance(session, signed_cookies.SessionStore):
@@ -204,12 +209,12 @@ def by_credential(request: Any, *, per_token: bool = False) -> str | None:
     """
     if would_authenticate(request, "auth"):
         return None
-    # Before the user, whose look-up can replace the credential. If that look-up fails, no variable may show the secret.
+    # Read the credential first, since reading request.user can replace it. Keep only its hash, for error reports.
     digest = _digest_credential(getattr(request, "auth", None))
     if digest is None or has_doubtful_user(request):
         return None
     user = by_user(request)
-    if not digest:
+    if not digest:  # There is no API key, but a session or a JSON Web Token, say, so the user alone is the caller.
         return user
     if asks_former_name.get():
         per_token = not per_token
@@ -219,7 +224,8 @@ def by_credential(request: Any, *, per_token: bool = False) -> str | None:
 
 
 asks_former_name = ContextVar("django_idempotency_asks_former_name", default=False)
-"""Set to find the records that were made with the other value of ``per_token``. Until format 6, it was always on."""
+"""``formats/login_tokens.py`` sets this to get the name that the caller had under the opposite ``per_token``, so that
+a retry finds its record after that option has changed. Until format 6, ``per_token`` was always on."""
 
 
 def is_login_token(credential: Any) -> bool:
@@ -247,7 +253,7 @@ def has_doubtful_user(request: Any) -> bool:
 
 
 def _digest_credential(credential: Any) -> str | None:
-    """Return the kind and the hash of an API key, an empty text for what counts for its user, or None for the rest."""
+    """Return the kind and hash of an API key, "" if the user alone names the caller, or None if nothing can."""
     if isinstance(credential, Model):
         if _is_nobody(credential.pk) or _is_new_each_time(credential) or _is_access_token(credential):
             return None
@@ -345,7 +351,8 @@ def _is_new_each_time(row: Any) -> bool:
     if not row._state.adding:  # noqa: SLF001
         return False
     for field in row._meta.pk_fields:  # noqa: SLF001
-        if field.has_default() or field.get_default() != field.get_default():  # Some fields make their default there.
+        # Some fields have no ``default``, but generate a new value in each call of get_default().
+        if field.has_default() or field.get_default() != field.get_default():
             return True
         if hasattr(getattr(row, field.attname), "resolve_expression"):
             return True
@@ -356,7 +363,8 @@ def _identify(row: Model) -> tuple[str, str]:
     """Return the model and the primary key of a row, as a retry will read them from the database."""
     meta = find_root(row._meta)  # noqa: SLF001 - documented
     parts = row.pk if len(meta.pk_fields) > 1 else [row.pk]
-    if not row._state.adding:  # noqa: SLF001 - Of a token, "007" and "7" can be two people.
+    # An unsaved user, as made from a token, keeps its id as it is: "007" and "7" can be two people.
+    if not row._state.adding:  # noqa: SLF001
         with suppress(ValidationError, TypeError, ValueError):
             # A row that was just created has its UUID as it was given, such as in capitals.
             parts = [field.to_python(part) for field, part in zip(meta.pk_fields, parts, strict=True)]

@@ -48,7 +48,8 @@ def trace_step(operation: str, kind: str, name: str, record_id: UUID) -> Iterato
         "idempotency.record_id": str(record_id),
     }
     span = trace.get_tracer("django_idempotency").start_span(f"{operation} {name}", attributes=attributes)
-    # Not by "with": OpenTelemetry would record the text of an exception, and a frozen one could not pass.
+    # In a "with", OpenTelemetry would record the exception's text, and an exception that is a frozen dataclass would be
+    # replaced by another error.
     as_current = trace.use_span(span, end_on_exit=True)
     as_current.__enter__()
     try:

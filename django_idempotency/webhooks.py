@@ -58,7 +58,7 @@ def is_webhook(policy: IdempotencyPolicy) -> bool:
 
 
 refusal_reasons: ContextVar[list[str] | None] = ContextVar("idempotency_refusal_reasons", default=None)
-"""Collects why signatures refuse the current request, also those that a function of the project calls."""
+"""While a policy's ``verify`` runs, this is a list. Each signature class adds why it refuses, for the log."""
 
 
 @dataclass(frozen=True, repr=False)

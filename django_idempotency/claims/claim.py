@@ -1,4 +1,11 @@
-"""What the claims of all modes share: how a claim is sealed or released, and which outcomes are reported."""
+"""What the claims of all modes share: how a claim is sealed or released, and which outcomes are reported.
+
+A ``Claim`` gets the key in ``try_claim``, and ``prepare_handler`` makes it the current claim. After the handler (the
+view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception.
+
+A request reports its *arrival*, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports its *end*, such
+as RELEASED. The *silence limit* is the time after which the database ends a transaction that sends no statement.
+"""
 
 from __future__ import annotations
 
@@ -115,7 +122,8 @@ class Claim:
     """How the claim ended, if no response was sealed."""
 
     interruption: Exception | None = None
-    """If it is set when the handler or a phase returns, it is raised, and their writes are rolled back."""
+    """Set by a Celery task that calls ``retry()``. It is raised when the handler or a phase returns, and their writes
+    are rolled back, because the retry would only replay a recorded result."""
 
     sealed: RecordedResponse | None = None
     """The response to send, if an operation has sealed it while the view runs."""
@@ -133,10 +141,10 @@ class Claim:
     """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
     corrector: tuple[object, ...] = ()
-    """Who has sent the request, and where. A correction must have the same."""
+    """The sender and the address of the request, set by ``claim_key``. Only the same sender may correct a refusal."""
 
     corrected: Record | None = None
-    """The recorded refusal that this request corrects: see ``corrections``."""
+    """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
 
     _renewal: renewal.Renewal | None = None
 
@@ -192,7 +200,7 @@ class Claim:
         self.close_generators(error)
 
     def keeps_writes_after(self, error: BaseException) -> bool:  # noqa: ARG002
-        """Return whether a rollback would lose writes that stay without a key if Django makes a 4xx of ``error``."""
+        """Return whether the view has made writes that must stay if Django turns ``error`` into a 4xx."""
         return False
 
     def before_rendering(self) -> None:
@@ -469,7 +477,7 @@ class Claim:
         except (DatabaseFailure, TransactionConflict, StoreUnavailable):
             raise OutcomeUnknown from error
         if record is not None and self.corrected and record.owner_token == self.corrected.owner_token:
-            return None  # The rollback has brought it back.
+            return None  # The rollback has restored the refusal that this request was to replace.
         if record is not None and record.owner_token != self.row.owner_token:
             # This attempt has failed either way. The rest only decides which error its client gets.
             if not self._may_be_taken_over(error):

@@ -2,6 +2,9 @@
 
 The promise depends on the order: the claim comes before the handler, the seal is in the transaction of the effect, and
 the response is sent after the COMMIT.
+
+An ``attempt`` is the ``Claim`` object of a request, which may not own the key yet. A *correction* is a request that
+sends other content under the key of a recorded refusal, such as a 400, and may replace that record.
 """
 
 from __future__ import annotations
@@ -127,7 +130,7 @@ def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
 
 
 def _is_inside_claim(attempt: Claim) -> bool:
-    """In the transaction of another claim, that claim waits for the standby."""
+    """Return whether the attempt has joined the transaction of an outer claim, which waits for the standby itself."""
     outer = find_current_claim() if attempt.transactions.has_caller else None
     return outer is not None and outer.connection is attempt.connection and not outer.transactions.has_caller
 
@@ -223,7 +226,7 @@ def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> boo
 
 
 def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
-    """Claim the right to correct the refusal. If a duplicate has replaced it meanwhile, return what is there now."""
+    """Claim a second id for a correction, because the refusal keeps the key's own id until the correction is sealed."""
     row = attempt.row
     attempt.transactions.roll_back_keeping_connections()
     attempt.transactions.open()
@@ -234,6 +237,7 @@ def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: 
     present = attempt.store.find(refusal.id)
     if present is not None and present.owner_token == refusal.owner_token:
         return answer
+    # The refusal is gone, as when a duplicate has corrected it meanwhile. Start again with the key's own id.
     attempt.release()
     attempt.transactions.open()
     attempt.row, attempt.corrected = row, None
@@ -408,7 +412,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
 
 
 def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
-    """Check that another request may take over the claim. That is never so in ATOMIC mode.
+    """Check that another request may take over the claim. A claim that was made in ATOMIC mode is never taken over.
 
     :raises InProgress: its lease has not expired.
     :raises Held: the claim needs review.

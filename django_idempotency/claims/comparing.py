@@ -1,4 +1,9 @@
-"""Make the stored fingerprint of a request, and tell whether a record belongs to that request."""
+"""Make the stored fingerprint of a request, and tell whether a record belongs to that request.
+
+A fingerprint is a hash of the request's content and of its *sender*, such as its host and tenant, under a secret. Each
+record stores its *scheme*, the number of the method that made its fingerprint. Older records have other schemes or
+secrets, so the request is hashed again in their way before it counts as different.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +59,7 @@ def check_same_request(record: Record, row: ClaimRow, request: KeyedRequest, rul
 def list_fingerprints(
     scheme: int, recorded: bytes, request: KeyedRequest, contents: Iterable[Content], rules: FingerprintRules
 ) -> Iterator[bytes]:
-    """Return the fingerprints that these contents would have had in the place of ``recorded``.
+    """Return each fingerprint that these contents can have under the scheme and the secret of ``recorded``.
 
     :raises CannotDecrypt: its secret is gone.
     """
@@ -78,7 +83,7 @@ def _contents_of(request: KeyedRequest) -> Iterator[Content]:
 
 
 def _refuse_expired() -> NoReturn:
-    """Refuse the key of a tombstone, with the status that format 1 gave it."""
+    """Refuse the key of a tombstone: a row of storage format 1 that only says that the key was used and has expired."""
     error = KeyReused()
     error.detail = "This key was used before, and its record has expired. Find out its outcome by other means."
     raise error
@@ -87,7 +92,7 @@ def _refuse_expired() -> NoReturn:
 def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | None:
     """Return what is compared of the request by its bytes, in words for the client."""
     if request.origin is None:
-        return None  # A function has arguments, and no body.
+        return None  # This is a call of an @once function, which has no body.
     body = request.content.body
     if isinstance(body, OpaqueBody) or (isinstance(body, JsonBody) and not _is_valid_json(body)):
         return "This body"

@@ -1,8 +1,13 @@
-"""Let a corrected request take the key of a refusal that was recorded only for its writes.
+"""Let a client correct a refused request, and send it again under the same key.
 
-Clients keep their key after a 400. But what has written must not run again, so the refusal stays in its place until
-another response is sealed, even if the correction crashes or is released. The correction therefore claims a second id
-beside it, for which its own duplicates wait, and moves into the place of the refusal in the transaction of its seal.
+A 400 usually releases the key. But if the view wrote something before it refused, the *refusal* is recorded, so that a
+retry does not repeat those writes. The client may then fix its input and keep its key. That request is a *correction*.
+
+The refusal must stay if the correction crashes or is released. So the correction claims a second record id, for which
+its own duplicates wait, and replaces the refusal only in the transaction of its seal.
+
+*Notes* are stored among the refusal's headers, and never sent. One has a hash of the *corrector*: the sender and the
+address that a correction must have too. The others have the fingerprints of earlier refused requests under the key.
 """
 
 from __future__ import annotations
@@ -26,7 +31,7 @@ MOST_CORRECTIONS = 100
 
 
 def note_correctable(response: RecordedResponse, claim: Claim) -> RecordedResponse:
-    """Return the refusal with the notes that say who may correct it, and which contents have written."""
+    """Return the refusal with its notes. After too many corrections it gets none, so it cannot be corrected again."""
     earlier = [] if claim.corrected is None else [*list_refused(claim.corrected)]
     if len(earlier) >= MOST_CORRECTIONS:
         return response
@@ -59,6 +64,7 @@ def list_refused(record: Record) -> Iterator[Record]:
 
 
 def place_beside(row: ClaimRow) -> ClaimRow:
+    """Return the row with the second id, which a correction claims."""
     return replace(row, id=uuid8(framed_digest(row.scope, row.key, "correction")))
 
 

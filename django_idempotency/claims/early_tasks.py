@@ -1,6 +1,7 @@
 """Warn of tasks that a protected view or function queues before its COMMIT. Each queue is optional.
 
-Celery needs no warning, because its messages are held.
+A worker could run such a task before the view's writes are visible. This module watches django.tasks, Huey and Django
+Q. Celery needs no warning, because the package delays its messages until the COMMIT.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def watch_queues() -> None:
 
 
 def watch_eager_tasks() -> None:
-    """For a rehearsal: tasks that the settings of tests run at once go to a broker in production."""
+    """Also warn of tasks that test settings run at once, because production queues them. The test kit calls this."""
     _watches_eager.set()
 
 
@@ -116,8 +117,8 @@ def _find_uncommitted_claim() -> Claim | None:
 
 def _warn(claim: Claim, task: str, advice: str) -> None:
     alias = claim.store.alias
-    if alias != DEFAULT_DB_ALIAS:  # the only one that the shortcuts of the queues wait for
+    if alias != DEFAULT_DB_ALIAS:  # Shortcuts such as @on_commit_task() wait only for the default database.
         advice = f"Queue it in a hook of transaction.on_commit(..., using={alias!r})"
     endpoint = endpoint_of(claim.row.scope)
-    # Not now: a log handler may queue a task too, and would wait for the connection that this one has taken.
+    # Log after the claim: a log handler may queue a task too, and would wait for the connection that this task uses.
     claim.after_end.append(partial(warn_once, endpoint, _WARNING, task, endpoint, advice))

@@ -2,6 +2,8 @@
 
 This module only decides. ``transactional.py`` gathers the facts and carries the decision out. An exception that nobody
 turns into a response does not come here, because it always releases the key.
+
+A *refusal* is a response such as 400, by which the view rejects the request without having crashed.
 """
 
 from __future__ import annotations
@@ -76,7 +78,7 @@ class Facts:
     """The response is a page with form errors, which may also tell the user that something was saved."""
 
     keeps_writes: bool
-    """The response is a refusal, after which the same writes must stay as without a key."""
+    """The response is a refusal, and what the view wrote before it must stay, as it would without this package."""
 
     health: TransactionHealth
 
@@ -89,9 +91,9 @@ class Facts:
     """What the view has written. It is a function, because it may send a query."""
 
     has_fault: Callable[[], bool]
-    """Whether the view has ended a transaction by hand or left a block open: see ``Block.find_fault``.
+    """Whether the view has ended a transaction by hand, left an ``atomic()`` block open, or replaced its connection.
 
-    It is a function, because a fault that is found is final, and a streamed response may still close its block.
+    It is asked only if needed: a fault that is found is remembered, though a streamed response may yet close its block.
     """
 
     @property
@@ -153,5 +155,6 @@ def _decide_by_writes(facts: Facts) -> Action:
     if written is Written.EFFECT:
         # A response that is no error may report what the view has written, so nothing is left to correct.
         return Action.SEAL_UNTIL_CORRECTED if facts.keeps_writes else Action.SEAL
+    # Incidental writes, such as those to the session, may be repeated by a retry, so they need no record.
     is_kept = written is Written.INCIDENTAL and (facts.keeps_writes or not facts.raised)
     return Action.COMMIT_AND_RELEASE if is_kept else Action.RELEASE

@@ -22,7 +22,7 @@ class KeyedRequest:
     :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
     :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
         what is recorded.
-    :param sender: what may choose the tenant of a request. A function has none.
+    :param sender: the host, tenant, tenant headers and API key, which a retry must repeat too. A function has none.
     """
 
     scope: str

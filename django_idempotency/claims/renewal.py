@@ -1,6 +1,8 @@
 """Renew the leases of running requests: one thread in each process, and one statement for all leases that are due.
 
-A thread for each request would take 119 µs. To register a request with this one takes 0.8 µs.
+A lease is the time for which a committed claim keeps other attempts out. Its *owner* is the request that made the
+claim. So that an owner that hangs does not keep its key for ever, renewal stops after the setting RENEWAL_CAP, unless
+the owner has a transaction open. Starting a thread for each request would take 119 µs; registering here takes 0.8 µs.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class Renewal:
     backend_pid: int | None = None
     """The server process that runs the owner's transaction, if other connections can observe it."""
     ends_lease: bool = field(init=False)
-    """Whether this comes from ``end_later``. The statement that renews a lease ends it, by leaving it no time."""
+    """Whether the lease is to be ended instead. ``end_later`` asks for that by a renewal for 0 seconds."""
     cap_deadline: float = field(init=False)
     """When RENEWAL_CAP runs out. After that, the lease is renewed only while the owner has a transaction open."""
     due: float = field(init=False)
@@ -149,7 +151,7 @@ class _Renewer:
                     return due
                 self._sleeping_until = min((renewal.due for renewal in self._renewals), default=float("inf"))
                 self._changed.wait(self._sleeping_until - now if self._renewals else None)
-                self._sleeping_until = float("-inf")
+                self._sleeping_until = float("-inf")  # The thread is awake, so add() need not wake it.
 
     def _renew(self, alias: str, renewals: list[Renewal]) -> None:
         with background_connection(alias) as connection:

@@ -6,6 +6,9 @@ A claim ends in one of two methods:
   If an exception handler made that response, the framework's adapter, such as ``drf/guard.py``, has called
   ``note_exception`` before that handler.
 - ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
+
+A *block* is the ``atomic()`` block around the view on one database. It is *broken* if it can only roll back, as after a
+failed query. It has a *fault* if the view has ended it by hand, left an inner block open, or replaced its connection.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ class TransactionalClaim(Claim):
     """Whether the view's writes were undone, although its response may still be recorded."""
 
     _has_committed_release = False
-    """Whether the key was released by a COMMIT, which has kept the view's incidental writes."""
+    """Whether the key was released by a COMMIT, which has kept writes that may be repeated, as to the session."""
 
     @property
     def has_rolled_back(self) -> bool:
@@ -138,7 +141,7 @@ class TransactionalClaim(Claim):
         """Check that each transaction is the one that was opened, and can commit what the response tells the client."""
         for alias, block in self.transactions.blocks.items():
             is_lost = db.had_errors(block.connection) and has_lost_connection(block.connection)
-            # After an exception, the response tells of no writes, and the REST framework marks other databases.
+            # After an exception, the REST framework marks other databases for rollback. No client expects those writes.
             if is_lost or block.find_fault() or (result.exception is None and cannot_commit(block.connection)):
                 self._refuse(alias)
 
@@ -162,7 +165,7 @@ class TransactionalClaim(Claim):
             self._require_committed(error, hooks)
 
     def _seal_with_commit(self, response: RecordedResponse, hooks: CommitHooks) -> bool:
-        """Save a round trip. Return ``False`` if this is not tried or the seal fails: nothing has changed then."""
+        """Send seal and COMMIT in one round trip. ``False`` means that nothing has changed: send them separately."""
         if self.policy.body_codec is not None:
             return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
         if len(self.transactions.blocks) > 1 or not self.block.outermost:
@@ -255,7 +258,7 @@ class TransactionalClaim(Claim):
         self._has_undone_writes = True
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
-        self.guards.patches.is_ending = True  # The cursors of the view end with its writes.
+        self.guards.patches.is_ending = True  # The rollback also closes the view's server-side cursors.
         if self._find_faulty_alias():
             return  # Nothing will be sealed.
         driver = self.block.connection.connection
@@ -271,7 +274,7 @@ class TransactionalClaim(Claim):
             self.health.connection_lost = True
 
     def _explain(self, error: BaseException | None) -> None:
-        """Log the way out of an error that the key's transaction causes. An exception handler may hide the error."""
+        """Log advice if the view fails only because it runs in a transaction. An exception handler may hide that."""
         if error is not None and db.is_nested_durable_error(error):
             error.args = (f"{error} {_DURABLE_BLOCK % endpoint_of(self.row.scope)}",)
             self._warn(_DURABLE_BLOCK)

@@ -1,4 +1,9 @@
-"""Read the arguments of a function, and make a text of them, such as a key."""
+"""Make two things of the arguments of an ``@once`` function: its key, and the JSON by which two calls are compared.
+
+``build_reader`` fills a template such as ``"invoice-{order}"``, for the key or the tenant. ``as_compared`` writes the
+JSON. One call can have several *spellings*: ``f(1)`` and ``f(1, n=0)`` mean the same if 0 is the default, and so do the
+decimals 1.5 and 1.50. ``find_equivalents`` lists the spellings, so that a retry is not mistaken for another call.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ _TYPES_WITH_SPELLINGS = ("decimal", "datetime")
 def task_of(bound: BoundArguments) -> Any:
     """Return the task of Celery that a method or a bound function gets as its first argument, or None."""
     first = next(iter(bound.arguments.values()), None)
-    # The signature of a task has this method too, and is a dictionary.
+    # A Celery signature, such as task.s(), has apply_async too. Unlike a task, it is a dictionary.
     if hasattr(first, "apply_async") and not isinstance(first, dict):
         return first
     return None
@@ -115,7 +120,7 @@ def _sort_name(name: object) -> str:
 
 
 def _plain_if_json(value: object) -> Any:
-    """A choice and its value must give the same key. Other objects stay, so that a key can name their attributes."""
+    """Turn a member of ``TextChoices``, say, into its value. Other objects stay, so a key can name their attributes."""
     with suppress(NotStorable):
         return as_document(value, "argument")
     return value
@@ -190,7 +195,7 @@ def find_spellings(arguments: Mapping[str, Any], signature: Signature) -> Iterat
     """
     defaults = {}
     for name, default in _find_defaults(signature).items():
-        with suppress(NotStorable):  # a marker for "not given"
+        with suppress(NotStorable):  # The default may be a sentinel, such as object().
             passed = arguments.get(name, default)
             if as_compared({name: passed}) == as_compared({name: default}):
                 defaults[name] = default
@@ -220,9 +225,10 @@ _MOST_REGISTRATIONS = 64  # all combinations of six types
 
 
 def _find_later_types(arguments: Mapping[str, Any]) -> Iterator[frozenset[str]]:
-    """Yield each set of the project's types without which the arguments can be compared, first the empty one."""
+    """Yield each set of types that the project may have registered only after the first call, first the empty set."""
     candidates: list[frozenset[str]] = [frozenset()]
-    for ignored in candidates:  # The list grows: without its functions, a class may show fields of further types.
+    # The list grows in the loop: a class whose registration is ignored may show fields of further registered types.
+    for ignored in candidates:
         try:
             names = _find_type_names(arguments, ignored)
         except NotStorable:
@@ -282,7 +288,7 @@ class _Template(Formatter):
     def format_field(self, value: Any, format_spec: str) -> str:
         if format_spec or not isinstance(value, Decimal | datetime):
             return format(_refuse_endless(value), format_spec)
-        # Records of format 2 have the text of a default in their keys.
+        # A default such as Decimal("1.50") keeps its own text, because records of format 2 have that in their keys.
         for default in self._defaults:
             if default == value:
                 return str(default)
@@ -292,7 +298,7 @@ class _Template(Formatter):
         value, argument_name = super().get_field(field_name, args, kwargs)
         if value is None or value == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
-        # Calls that format 3 could compare, such as by the project's own functions, must keep their keys.
+        # If the project converts Money itself, records of format 3 may have such a key, so it stays allowed.
         if find_money_type(type(value)) in AMOUNTS and _needs_money_types(self._arguments):
             raise ValueError(
                 f"The text of {{{field_name}}} depends on the language, so a retry could have another key. Write "

@@ -1,4 +1,8 @@
-"""Canonical JSON: one text for each value. Numbers keep all their digits, which a float would round."""
+"""Canonical JSON: one text for each value, so that a retry may reorder the members of its body or change its spacing.
+
+A number that a float would round keeps all its digits: it is written as ``{"exact number": "<digits>"}``. A body that
+has this member itself raises ``ValueError``, and is compared by its bytes, so that it cannot pass for the number.
+"""
 
 from __future__ import annotations
 
@@ -66,15 +70,15 @@ def canonicalize(raw: bytes) -> tuple[bytes, JsonValue]:
 
 
 def _has_valid_names(raw: bytes, rewritten: bytes) -> bool:
-    """Return ``True`` only if no object repeats a name, or has the name that stands for exact numbers."""
+    """Return ``True`` only if no object repeats a name, and none has a member named "exact number"."""
     if _EXACT.encode() in rewritten:
         return False
-    # Each colon is written again, unless its member was dropped for another one of the same name.
+    # A parser keeps only one member of {"a": 1, "a": 2}, so the rewritten text then has fewer colons.
     return rewritten.count(b":") == raw.count(b":")
 
 
 class ExactNumber(dict[str, str]):
-    """A number that a float would round, as an object that :func:`parse_exactly` returns for no other text."""
+    """A number that a float would round, in the form ``{"exact number": "<digits>"}``."""
 
 
 _EXACT = "exact number"

@@ -124,7 +124,7 @@ def _parse(stored: str) -> Reason:
 # Formats up to 4 have only the text of a reason, so these wordings are fixed.
 _OLD_KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")
 
-# How a text begins, what else it contains, and its cause. The first match counts.
+# Each entry has the beginning of an old reason, a text that it must also contain, and its cause. The first match wins.
 OLD_WORDINGS = (
     ("the call ", " ended in ", Cause.NO_ANSWER),
     ("the call ", " was not executed", Cause.NOT_EXECUTED),

@@ -14,10 +14,10 @@ class EncryptionKey:
         encoded = secret if isinstance(secret, bytes) else secret.encode(errors="surrogatepass")
         self._hmac = hmac.new(encoded, b"django_idempotency:", "sha256")
         self.id = self._derive(b"id")[:ID_SIZE]
-        """Stored with all that this key has made, so that a missing key is told from a changed request."""
+        """Stored with each value that this key encrypts or hashes, so that a reader knows which key it needs."""
 
     def key_fingerprint(self, fingerprint: bytes) -> bytes:
-        """Return 32 bytes that begin with the id, and against which nobody can test a guess without the secret."""
+        """Return the id and an HMAC of the fingerprint, in 32 bytes. A plain hash would let a reader guess a PIN."""
         return self.id + self._derive(b"fingerprint:" + fingerprint)[ID_SIZE:]
 
     def derive_cipher_key(self, salt: bytes) -> bytes:

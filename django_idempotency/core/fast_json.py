@@ -25,7 +25,7 @@ _MAX_DEPTH = 100
 _CHUNK = 8192
 
 _SAMPLE = 4096
-"""So many bytes decide which way is faster. The result is the same."""
+"""How many bytes of a text are inspected to choose the faster method. The choice never changes the result."""
 
 _PROBE = r"""{
     "numbers": [0, -0, 0.0, -0.0, 1.50, 100.0, 0.0001, 0.1, 19.99, 99999999999999.9, -9999999999999999],
@@ -34,7 +34,7 @@ _PROBE = r"""{
     "names": {"\ud83d\ude00": 1, "\uffff": 2, "é": 3, "a\u0000": 4, "a": 5, "B": 6, "9": 7, "10": 8, "\n": 9, "": 0},
     "others": [true, false, null, [], {}, [{"b": 1, "a": 2}]]
 }""".encode()
-"""Has the choices that another version of msgspec could make differently."""
+"""A test document with the values that another version of msgspec might write differently from ``json``."""
 
 
 def rewrite(raw: bytes) -> tuple[bytes, Any] | None:
@@ -59,7 +59,7 @@ def is_available() -> bool:
     value = json.loads(_PROBE)
     text = json.dumps(value, sort_keys=True, separators=(",", ":"))
     expected = (text.encode(), value)
-    if repr(_rewrite_with_msgspec(_PROBE)) == repr(expected):  # To ==, the order of names means nothing.
+    if repr(_rewrite_with_msgspec(_PROBE)) == repr(expected):  # Without repr(), the order of members would not count.
         return True
     logger.warning(
         "msgspec %s does not write JSON as fingerprints need it, so it is not used. Fingerprints stay the same, but "

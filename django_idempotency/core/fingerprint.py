@@ -19,18 +19,18 @@ from urllib.parse import parse_qsl
 from .canonical import JsonValue, canonical_json, canonicalize, parse_exactly
 from .headers import is_header_name
 
-# Each record stores the number of its scheme, and is compared by that scheme. A worker that meets a number that it does
-# not know answers 503, and not 422.
+# A scheme is a method of making the stored fingerprint. Each record stores the number of its scheme, and is compared by
+# that scheme. A worker that meets a number that it does not know answers 503, and not 422.
 SCHEME_WITH_SENDER = 102
-"""The scheme of new records: :func:`fingerprint` and the sender, under ``EncryptionKey.key_fingerprint``."""
+"""The scheme of new records: an HMAC of :func:`fingerprint` and of the sender, such as the host and the tenant."""
 
 PLAIN_SCHEME, KEYED_SCHEME = 1, 101
-"""Formats 2 to 7 have :func:`fingerprint` alone, which is keyed only under ENCRYPTION_KEYS."""
+"""Storage formats 2 to 7 have no sender. They store :func:`fingerprint` as it is, or with ENCRYPTION_KEYS its HMAC."""
 
 KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_SENDER)
 
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
-"""Migration 0002 marks with these what it has converted. ``formats/`` has the rules of such records."""
+"""Migration 0002 gives these to the records of format 1, and to its tombstones, which mark keys that have expired."""
 
 FORM, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 """The media types of forms."""
@@ -194,8 +194,8 @@ class JsonBody:
 
     raw: bytes
     media_type: MediaType = ()
-    unparsed: OpaqueBody | None = None  # of a large one; see Content.as_unparsed
-    canonical_sha256: str | None = None  # if it is known already; see parse_ahead
+    unparsed: OpaqueBody | None = None  # The hash of the bytes of a large body, which formats up to 2 have recorded.
+    canonical_sha256: str | None = None  # Set by parse_ahead(), so that the body is not parsed twice.
 
 
 @dataclass(frozen=True, repr=False)
@@ -241,7 +241,7 @@ Body: TypeAlias = EmptyBody | JsonBody | FormBody | MultipartBody | OpaqueBody
 class Content:
     """What is compared of a request.
 
-    :param method: keeps the methods of an endpoint apart that has a name of its own.
+    :param method: the HTTP method.
     :param url_kwargs: the arguments of the view, and the address: see :func:`is_part_of_address`.
     :param query: the query string as sent, one character a byte or percent-encoded.
     :param principal: the caller. If several callers share a scope, none gets the response of another.
@@ -274,7 +274,7 @@ class Content:
             yield replace(self, body=self.body.unparsed)
 
     def without_payload(self) -> Content:
-        """Return only who has sent this where. An argument of the view may be the parsed body, so none is kept."""
+        """Return this content without the body, and without the view's arguments, since one may be the parsed body."""
         address = {name: value for name, value in self.url_kwargs.items() if is_part_of_address(name)}
         return replace(self, body=EmptyBody(), url_kwargs=address)
 
@@ -365,9 +365,9 @@ def _describe_json(body: JsonBody, rules: FingerprintRules) -> tuple[str, str]:
 
 
 def parse_ahead(body: JsonBody, rules: FingerprintRules) -> tuple[JsonBody, JsonValue]:
-    """Return the body with what its fingerprint needs, and its value or None, as :func:`canonicalize` does.
+    """Parse once for both the fingerprint and the view. Return the body with its hash, and the parsed value.
 
-    The body does not refer to the value, so the caller may change that.
+    The value is None if the caller must parse the body itself. Changing the value does not change the fingerprint.
     """
     if rules.include or rules.exclude:
         return body, None  # These compare only a part of the value.

@@ -1,4 +1,7 @@
-"""The names of headers: which are valid, and which of a response are replayed."""
+"""The names of headers: which are valid, and which of a response are replayed.
+
+A name that begins with a colon is a *note*: the package stores it among the headers of a record, and never sends it.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ PROCESSED = (":processed", "true")
 """This notes that the body already has the changes of each ``process_template_response`` of the middleware."""
 
 CORRECTABLE = ":correctable"
-"""The name of a note that a refusal is recorded only for its writes. Its value names who may correct the request."""
+"""Marks a refusal that is recorded only because its view has written. The value says who may send corrected content."""
 
 REFUSED_BEFORE = ":refused-before"
 """The name of a note with the fingerprint of an earlier request under the key, which has written and was refused."""

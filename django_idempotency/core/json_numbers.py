@@ -1,4 +1,8 @@
-"""Tell what kinds of number a JSON text may have, without parsing it. Digits in a string can count as a number."""
+"""Tell what kinds of number a JSON text may have, without parsing it, so that most bodies can take a faster parser.
+
+The patterns search the *shape* of the text, in which all numbers of one form look alike: ``[-1.5, 2E+10]`` has the
+shape ``:000,0e00,,``. Digits in a string can be mistaken for a number, which only costs time.
+"""
 
 from __future__ import annotations
 

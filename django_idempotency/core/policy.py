@@ -25,7 +25,7 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
 UNSAFE_METHODS = frozenset({"POST", "PUT", "PATCH", "DELETE"})
 
 MOST_CUT_OFF_RUNS = 3
-"""How often work runs that a limit of this package cuts off. The first time, its process may just have been paused."""
+"""How often work is tried that exceeds our time limits. The first time, its process may just have been paused."""
 
 
 class PolicyError(ValueError):
@@ -188,7 +188,7 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
 
 
 def _keep_headers(replaced: FingerprintRules, rules: FingerprintRules) -> FingerprintRules:
-    """The headers of the rules that are replaced may tell tenants apart, so they are still compared."""
+    """Return ``rules`` with the headers of the ``replaced`` rules added, because those may tell tenants apart."""
     return replace(rules, headers=(*replaced.headers, *rules.headers))
 
 

@@ -1,4 +1,8 @@
-"""The progress of an operation: the recorded result of each phase and call."""
+"""The progress of an operation: the recorded result of each phase and call, from which it resumes after a crash.
+
+A *document* is the JSON in which progress is stored. Its layout depends on the storage *format*, which has a number.
+During a deployment, workers of an older format read the same records, and must refuse any that they would misread.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +61,7 @@ class Step:
 
     @property
     def has_earlier_doubt(self) -> bool:
-        """While an attempt is being sent, whether one before it may have been executed."""
+        """Whether an earlier attempt may have been executed. Ask this while ``sends`` includes the current attempt."""
         return self.sends - self.not_executed > 1
 
     def with_answer(self, result: Any, *, declined: bool) -> Step:
@@ -75,7 +79,7 @@ class Progress:
     :param operation: the name of the operation, by which a sweeper finds its code.
     :param parameters: the arguments of the first call. A resumed run gets them too.
     :param steps: the steps in the order in which they were recorded first.
-    :param terms: how the view wants the answer to be kept, where that differs from the operation.
+    :param terms: what a sweeper cannot learn from the operation's code, such as the view's retention or the tenant.
     :param locale: the language and the time zone of the first run. Records up to format 6 lack it.
     :param given_up: why calls were given up. It is only for people, so a worker may ignore it.
     """

@@ -14,7 +14,7 @@ from .errors import AnonymousScope
 _UNSAFE_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
 
 _NOBODY = re.compile(r"(^|[\W_])(None|AnonymousUser)$|:$")
-_END_OF_NOBODY = len(":AnonymousUser\n")
+_END_OF_NOBODY = len(":AnonymousUser\n")  # The longest match of _NOBODY. Only so much of a principal is searched.
 
 WITHOUT_KEY = "nobody"
 """The principal of an operation whose request has come without a key."""

@@ -1,6 +1,7 @@
-"""The sender of a request: what may choose its tenant, apart from its content.
+"""The sender of a request: its host, its tenant, headers that may name a tenant, and its API key.
 
-It is part of the fingerprint, and not of the scope. So a retry whose sender differs gets 422, and never runs again.
+Each of these may choose the tenant that the view acts for, so the same body from another sender is another request.
+The sender is part of the fingerprint, not of the scope, so a retry from another sender gets 422 and does not run.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ Sender: TypeAlias = tuple[tuple[str, str], ...]
 
 
 def add_sender(digest: bytes, sender: Sender) -> bytes:
-    """Return what is keyed for a stored fingerprint. It is part of the stored format."""
+    """Return the bytes whose HMAC is stored as the fingerprint. Records depend on them, so they must not change."""
     return digest + _write(sender)
 
 
@@ -28,9 +29,9 @@ def _write(sender: Sender) -> bytes:
 
 
 def list_selections(sender: Sender) -> Iterator[Sender]:
-    """Yield what may have been recorded of the first attempt of this sender.
+    """Yield each subset of the sender's parts, because FINGERPRINT_IGNORES may have changed since the first attempt.
 
-    FINGERPRINT_IGNORES may have had another value then. And that attempt may have created the tenant.
+    Each is also yielded with an empty tenant, because the first attempt may be the request that created the tenant.
     """
     without_tenant = tuple((name, "" if name == TENANT else value) for name, value in sender)
     for variant in dict.fromkeys([sender, without_tenant]):

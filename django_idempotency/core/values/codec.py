@@ -1,7 +1,12 @@
 """The codec of arguments, parameters and results.
 
 A value is stored as plain JSON, and beside it a list of the places that have another type. So no data of a user can be
-taken for a type, a value that is JSON needs no list, and a client can get the JSON as it is.
+taken for a type, a value that is JSON needs no list, and a client can get the JSON as it is. For example,
+``{"price": Decimal("1.5")}`` becomes the *document* ``{"price": "1.5"}`` with the *types* ``[[["price"], "decimal"]]``.
+
+``register_type`` adds a project's class either *with functions*, its own ``encode`` and ``decode``, or *without*: an
+enum or a dataclass, say, is then taken apart and rebuilt. Any other object gets its *usual conversion*, such as
+``to_dict()``, and comes back without its class.
 """
 
 from __future__ import annotations
@@ -31,7 +36,7 @@ KEPT_IN_CLASSES = (tuple, set, frozenset)
 class Encoded:
     document: Any
     types: list[list[Any]]
-    """The module ``places`` describes this list."""
+    """Each entry is ``[place, type name, *details]``. A place is the keys and positions that lead to a value."""
 
 
 def encode(

@@ -1,4 +1,7 @@
-"""Check that values are the same after they were stored as JSON and read again, before they are stored."""
+"""Copy a value as it will come back from a JSON column, so that the first run sees the same as a resumed one.
+
+``path`` names the value in an error, and ``room`` is how many more levels of nesting are allowed.
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 An entry is ``[place, name, *details]``, and a place is a list of keys and positions. Inner places come first.
 
 A long key would be repeated for each value below it. Such a list is abbreviated: it begins with a mark, and each place
-begins with the number of steps that it shares with the place before it.
+begins with the number of steps that it shares with the place before it. After ``["a", 0]``, ``["a", 1]`` is ``[1, 1]``.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def visit_places(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any,
         steps = place
         if is_abbreviated:
             shared, *steps = place
-        # Go back to the last shared step. What the lists began with always stays.
+        # Go back to the last shared step. The offsets keep the entries for the root and the document.
         del keys[shared + 1 :]
         del values[shared + 2 :]
         for step in steps:
