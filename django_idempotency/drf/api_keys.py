@@ -22,7 +22,10 @@ def checks_api_key(permission_class: Any) -> bool:
 
 
 def name_api_keys(view: Any, request: Any) -> list[str]:
-    """Return hashes of the valid keys, if they alone admit the caller. Another permission may tell callers apart."""
+    """Return hashes of the request's valid API keys, or [] if the view's permissions ask for more than API keys.
+
+    Under ``HasAPIKey & IsOfTenant``, for example, callers whom the view tells apart may share one API key.
+    """
     names: list[str] = []
 
     def is_met_by_key(permission: Any) -> bool:
@@ -40,7 +43,7 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
 
 
 def list_former_contents(content: Content, equivalents: Callable[[], Iterable[Content]]) -> Iterator[Content]:
-    """Yield the equivalents, and each without the API keys, as a record of format 7 may have it."""
+    """Yield what also counts as this request: its equivalents, and each without the API keys, as in older records."""
     yield from equivalents()
     for each in (content, *equivalents()):
         yield replace(each, url_kwargs={name: value for name, value in each.url_kwargs.items() if name != API_KEYS})

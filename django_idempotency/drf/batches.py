@@ -17,6 +17,7 @@ class Batch:
     """Keeps the further items from running if the first one got no claim, or the claim has lost its transaction."""
 
     _get_error: Callable[[], Exception] = TransactionConflict
+    """Returns what a further item raises if there is no claim: the error of the first item's claim, if that failed."""
 
     def note_failed_claim(self, error: Exception) -> None:
         # Keep the original traceback, which would otherwise grow with each item that raises the error again.

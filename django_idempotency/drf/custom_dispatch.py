@@ -45,7 +45,10 @@ def refuse_skipped_handler(view: Hooks) -> NoReturn:
 
 
 def refuse_loop(view: Hooks, request: HttpRequest, scope: str, key: str, *, is_replay: bool) -> None:
-    """Note a success, and raise if the same request gets it again. Each item of a list would get that of the first."""
+    """Remember that ``request`` has succeeded under this key, and raise if it is then replayed to that same request.
+
+    That happens if a ``dispatch`` calls the mixin's for each item of a list. Only the first item would run.
+    """
     answered = vars(view).setdefault("_idempotency_answered", set())
     answer = (request, scope, key)
     # Only for the key in the header: items that have keys of their own may be duplicates indeed.

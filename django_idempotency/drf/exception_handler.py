@@ -24,10 +24,10 @@ def make_incomplete_error() -> ParseError:
 
 
 def sparing_key_transaction(claim: Claim | None, transactions: RequestTransactions) -> AbstractContextManager[None]:
-    """Keep the default exception handler from rolling back the block of the key.
+    """Keep the default exception handler from rolling back a transaction that exists only because of the key.
 
-    It rolls back any open block if the settings have ATOMIC_REQUESTS. Under ``non_atomic_requests``, that block is the
-    key's, and without a key the writes would stay.
+    With ATOMIC_REQUESTS in the settings, it rolls back any open ``atomic()`` block. A view under
+    ``non_atomic_requests`` has none without a key, and keeps its writes. With a key, it must keep them too.
     """
     connection = claim.connection if claim and claim.writes else None
     if connection and connection.settings_dict["ATOMIC_REQUESTS"]:

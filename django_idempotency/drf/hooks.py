@@ -128,6 +128,6 @@ def has_key_hook(view: Hooks) -> bool:
 
 
 def overrides(cls: type, name: str) -> bool:
-    """The method is one of the mixin or of ``APIView``."""
+    """Return whether ``cls`` overrides ``name``, which is an attribute of the mixin or of ``APIView``."""
     original = getattr(Hooks, name, None) or getattr(APIView, name)
     return getattr(cls, name) is not original

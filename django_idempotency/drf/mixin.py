@@ -56,6 +56,7 @@ class IdempotencyMixin(Hooks):
     def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         in_header = has_key(request)
         elsewhere = not in_header and _may_have_key_elsewhere(self)
+        # A plain GET is almost never protected, so leave the view unpatched until initial() has shown whether it is.
         defer = not (in_header or elsewhere) and _is_plain_read(self, request, super().dispatch, super().initial)
         # Authentication and permissions may read the body before it is known which policy an override chooses.
         if in_header or elsewhere or (not defer and overrides(type(self), "get_idempotency_policy")):
@@ -73,6 +74,7 @@ class IdempotencyMixin(Hooks):
         finally:
             if deferred is not None:
                 deferred.guard_if_needed(request)
+        # Without a guard, a dispatch() of the project may have bypassed the one above.
         if not is_guarded(self) and (has_key(request, elsewhere=_may_have_key_elsewhere(self)) or _verifies(self)):
             require_guard(self, request)
 
@@ -92,7 +94,7 @@ def _is_plain_read(view: IdempotencyMixin, request: HttpRequest, next_dispatch: 
 
 
 def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
-    """A body that may be signed counts too."""
+    """Return whether a request may need its body kept although it has no key header: for its key, or a signature."""
     cls: type = type(view)
     if overrides(cls, "get_idempotency_key"):
         return True

@@ -21,8 +21,8 @@ SMALLEST_SHARED = 4096
 """In bytes. Parsing a smaller body again takes about as long as sharing it."""
 
 _parsing_endpoints: set[str] = set()
-"""The endpoints that have called their JSONParser after a claim, in this process. No value is kept for the others,
-because it takes several times the memory of the body."""
+"""The endpoints whose views were seen to read ``request.data`` after a claim, in this process. Only for these is the
+parsed value kept, because it takes several times the memory of the body."""
 
 
 class SharedBody:

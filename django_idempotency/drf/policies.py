@@ -1,4 +1,8 @@
-"""Find the policy of a handler: the view's policy, overridden by the fields that ``@idempotent`` sets."""
+"""Find the policy of a handler: the view's policy, overridden by the fields that ``@idempotent`` sets.
+
+``@idempotent`` protects nothing by itself. It leaves a *mark* with its fields on the handler, and the mixin applies
+that mark to each request. If the mixin has not, the handler refuses to run.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +50,7 @@ class Mark:
 _NO_POLICY = IdempotencyPolicy()
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)
 _APPLIED = "_idempotency_marks_in_force"
+"""The attribute of a request with the marks that were applied to it, for ``require_mark_applied``."""
 
 
 def mark_of(handler: Any) -> Mark | None:
@@ -53,7 +58,7 @@ def mark_of(handler: Any) -> Mark | None:
     return mark if isinstance(mark, Mark) else None
 
 
-# The handlers of the REST framework call these methods.
+# In the generic views of the REST framework, each method on the left calls the one on the right.
 _CALLED_BY = {
     "post": "create", "put": "update", "patch": "partial_update", "partial_update": "update", "delete": "destroy",
 }  # fmt: skip
@@ -121,7 +126,7 @@ def find_plan_with_key(
         policy = _keep_verification(policy, declared, marks)
     plan = None if policy is None else plan_for(policy, _name_of(cls), method, actions.get(sent_as), sent_as)
     if plan and plan.is_optional and has_key_hook(view):
-        return None  # The hook takes the place of a key in the policy.
+        return None  # With its own get_idempotency_key(), a view protects only the methods that its policy names.
     return plan
 
 

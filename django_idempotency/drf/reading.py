@@ -30,9 +30,9 @@ class ViewReader(FrameworkAdapter):
 
     _view: Hooks
     _api_keys: Sequence[str] = ()
-    """The hashes of the caller's API keys, if the first one is their name."""
+    """The hashes of the caller's API keys. Set only for a caller without a user, whom the first hash then names."""
     _swapped_handler = ""
-    """The name of the handler, if ``initial`` has chosen another one than the URL has."""
+    """``Guard`` sets it to the name of the handler if ``initial`` has chosen another one than the URL leads to."""
     _shared_body: SharedBody | None = None
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
@@ -65,7 +65,8 @@ class ViewReader(FrameworkAdapter):
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
         if len(self._api_keys) > 1:
-            # Customers may share the first key. The others stay out of the scope, because record ids must not change.
+            # Customers may share the first API key, so compare all of them. They go into the fingerprint, because
+            # adding them to the scope would change the ids of existing records.
             content = replace(content, url_kwargs={**content.url_kwargs, API_KEYS: " ".join(self._api_keys)})
         return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
 

@@ -1,4 +1,9 @@
-"""Render REST framework responses: for this client, for a retry, and for ``finalize_response``."""
+"""Render REST framework responses: for this client, for a retry, and for ``finalize_response``.
+
+A *replacement* is a recorded response or a refusal, which is sent instead of the view's response. It is plain bytes,
+but ``finalize_response`` expects a ``Response`` with ``data``. So it gets a *placeholder*, and adds its headers to
+that. Afterwards, the placeholder is filled with the content of the replacement.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Let drf-spectacular, if the project uses it, show the contract of protected views in its schema."""
+"""Let drf-spectacular, if the project uses it, show the contract of protected views in its schema.
+
+The *contract* is what protection adds to an operation in OpenAPI: the key's header, the refusals, and replays.
+"""
 
 from __future__ import annotations
 

@@ -24,9 +24,9 @@ def is_async(view: Any) -> bool:
 
 
 def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
-    """A view without a claim and without verification needs no thread.
+    """Return whether the request may be verified, claimed or refused, for which an async view is run from a thread.
 
-    It is awaited directly, so that a disconnect cancels it and its tasks can outlive it.
+    Otherwise the view is awaited directly, so that a disconnect cancels it and its tasks can outlive it.
     """
     if policy.verify is not None:
         return True
@@ -34,7 +34,7 @@ def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
         return False
     resolved = current().resolve(policy)
     method = (request.method or "").upper()
-    if method not in resolved.methods:
+    if method not in resolved.methods:  # Such a method may still be protected if its client sends a key.
         return method in current().find_honoured_methods(policy) and has_key(request)
     if has_key(request, elsewhere=resolved.key is not None):
         return True

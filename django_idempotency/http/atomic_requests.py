@@ -16,6 +16,7 @@ from ..transactions.request import RequestTransactions
 from .layers import layers_of, own_attribute
 
 _REQUEST = "idempotency_request"
+"""The attribute of an ``atomic()`` block that holds the first request to have reached a protected view inside it."""
 
 
 def transactions_of(
@@ -33,7 +34,7 @@ def transactions_of(
     match = getattr(request, "resolver_match", None)
     callback = getattr(match, "func", None)
     open_blocks = {alias: find_blocks(connections[alias]) for alias in aliases if not has_opted_out(callback, alias)}
-    found = {}
+    found = {}  # Django's block for each database, or None if the project has opened further blocks there.
     for alias, blocks in open_blocks.items():
         if blocks:
             found[alias] = blocks[0] if len(blocks) == 1 else None
@@ -41,7 +42,7 @@ def transactions_of(
     if not found or not is_first_request or find_current_claim() is not None:
         return RequestTransactions(on_reopen)
     if callback and is_target(find_wrapped(open_blocks, match)):
-        return AtomicRequests(found, on_reopen)
+        return AtomicRequests(found, on_reopen)  # Django opened them for this very view, so the claim may commit them.
     return RequestTransactions(on_reopen)
 
 

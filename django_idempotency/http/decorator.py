@@ -110,7 +110,7 @@ class _DjangoAdapter(FrameworkAdapter):
         except Exception as error:
             if self.is_refusal(error, from_handler=True) or not self.ignore_error_after_seal(error):
                 raise
-            response = HttpResponse()
+            response = HttpResponse()  # leave() replaces it by the result that the operation has sealed.
         return self.leave(response)
 
     def refuse(self, error: IdempotencyError) -> HttpResponseBase:
@@ -119,6 +119,7 @@ class _DjangoAdapter(FrameworkAdapter):
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:
     in_thread: Callable[..., Awaitable[HttpResponseBase]] = to_async(_guard(to_sync(view), named, policy))
+    # For a request that needs no claim: guard a view that does nothing, so that the request is still counted.
     refuse_or_count = sync_to_async(_guard(lambda *_, **__: None, named, policy))
 
     async def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:

@@ -1,4 +1,8 @@
-"""Make Django's response to an exception before the commit, so that it is recorded with the writes that stay."""
+"""Make Django's response to an exception before the commit, so that it is recorded with the writes that stay.
+
+Without a key and without ATOMIC_REQUESTS, a view that counts a wrong PIN and then raises ``PermissionDenied`` keeps its
+write. Django makes the 403 only after the exception has left the claim's transaction, which would undo that write.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +38,16 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
     if response is None and is_client_error:
         response = handlers.respond_to_exception(request, error)
     if response is not None and is_refusal(response.status_code, error):
+        # The exception goes no further, so roll back what ATOMIC_REQUESTS would have undone on other databases.
         for connection in used:
             if connection is not claim.connection and claim.transactions.is_request_atomic(connection.alias):
-                connection.set_rollback(True)  # The exception would have left its block.
+                connection.set_rollback(True)
         return response
-    # Django calls the middleware after the rollback. It must run again only if that undoes its log of the crash.
+    # It is a crash, so the error propagates, and Django would call each process_exception again after the rollback.
+    # That is needed only if the rollback undoes what they did above: a write, or a callback for on_commit().
     new_hooks = [hook for _, hook, _ in db.hooks_of(claim.connection)[old_hooks:]]
     if not (new_hooks or by_middleware.has_sent_write()):
         handlers.skip_exception_hooks(request, error, response)
     elif held := held_work.get(claim.transactions):
-        held.drop(new_hooks)  # Its second run sends them.
+        held.drop(new_hooks)  # The second call starts these tasks again, so do not send them twice.
     return None

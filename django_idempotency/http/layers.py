@@ -1,4 +1,8 @@
-"""Find the layers of a decorated view, even if a decorator forgot ``functools.wraps``."""
+"""Find the layers of a decorated view, even if a decorator forgot ``functools.wraps``.
+
+The *layers* of ``login_required(require_POST(pay))`` are the two wrappers and ``pay``. They are found by following
+``__wrapped__``, closures and attributes, so other callables that a decorator holds may be among them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from django.views import View
 from ..core.policy import SAFE_METHODS
 from ..internals.python import calls_super, closure_of, wrapper_of
 
-# Their responses are never replayed, so a view that is only for one of these may check access.
+# In {"GET": show, "POST": pay}, show is never replayed. It may check access, so reachable_from() skips it.
 _SAFE_NAMES = {*SAFE_METHODS, *map(str.lower, SAFE_METHODS)}
 
 
@@ -75,7 +79,7 @@ def dotted_path(view: Any) -> str:
 
 
 def _references_of(layer: Any) -> list[Any]:
-    if type(layer) is not FunctionType and wrapper_of(layer) is not None:
+    if type(layer) is not FunctionType and wrapper_of(layer) is not None:  # a proxy, such as one of wrapt
         return [layer.__wrapped__]
     if isinstance(layer, partial):
         return [layer.func, own_attribute(layer, "__wrapped__")]
@@ -86,6 +90,7 @@ def _references_of(layer: Any) -> list[Any]:
         return [getattr(layer, "__wrapped__", None), *_read_closure(layer)]
     if isinstance(layer, type):
         return []
+    # Any other object may be a decorator written as a class, which keeps the view in an attribute.
     call = getattr_static(type(layer), "__call__", None)
     is_decorated = own_attribute(call, "__wrapped__") is not None
     values = list(_attributes(layer).values())
@@ -95,11 +100,12 @@ def _references_of(layer: Any) -> list[Any]:
 
 
 def _choices_of(layer: Any) -> list[Any]:
+    """Return the views that ``layer`` may choose from: the callables in its arguments, defaults or closure."""
     if isinstance(layer, partial):
         held = [*layer.args, layer.keywords]
     elif isinstance(layer, FunctionType):
         held = [*(layer.__defaults__ or ()), layer.__kwdefaults__]
-        # A method that calls super() has its own class there.
+        # The closure of a method that calls super() holds its own class, which is no view to choose from.
         if not calls_super(layer):
             held += _read_closure(layer)
     else:

@@ -52,7 +52,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     """Return the response to send. The handler runs at ``yield``. After an error, the adapter rolls back."""
     # Read.
     keyed = read(plan, adapter)
-    if isinstance(keyed, RequestOutcome):
+    if isinstance(keyed, RequestOutcome):  # The view runs without a claim, as for a request without a key.
         adapter.is_protecting, adapter.unprotected = False, (keyed, plan.endpoint)
         return (yield)
 
@@ -89,6 +89,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:
         return response
+    # In PHASED mode, an operation has recorded its own result, which replaces the response of the view.
     sealed = build_response(operation_response, adapter.request)
     warn_if_redirect_is_lost(response, sealed, plan.endpoint)
     return adapter.put_result(response, render_result(sealed, adapter.render, plan.endpoint))
@@ -102,7 +103,7 @@ class FrameworkAdapter(Reader):
     """
 
     is_protecting = False
-    """Whether the request has a key or is refused. If not, exceptions propagate as they would from any other view."""
+    """True from ``enter`` on, unless the request turns out to need no claim. While False, errors propagate as usual."""
     unprotected: tuple[RequestOutcome, str] | None = None
     """The outcome and the endpoint to report if the request runs without a claim."""
     scope_and_key: tuple[str, str] | None = None
@@ -111,7 +112,7 @@ class FrameworkAdapter(Reader):
     exception: Exception | None = None
     """The exception that the handler raised, if the framework's exception handler turned it into a response."""
     represent: Callable[[HttpResponseBase], HttpResponse] | None = None
-    """Returns what is recorded in place of a response that must not be rendered before the commit."""
+    """Set for a page of the browsable API, which is rendered after the commit. Returns the data to record instead."""
     put_result = staticmethod(replace_result)
     render: Render | None = None
     """Renders data as the view does. None if the framework has no renderers."""
@@ -193,7 +194,7 @@ class FrameworkAdapter(Reader):
             self.session = SessionKeeper(self.request)
 
     def leave_handler(self) -> None:
-        """What the framework writes from now on, as in an exception handler, is no reason to record a refusal."""
+        """Stop counting writes as the view's. A log row of an exception handler is no reason to record a 4xx."""
         if self.claim and self.claim.writes:
             self.claim.writes.leave_handler()
 

@@ -25,6 +25,7 @@ class Plan:
     """How the requests to one endpoint are handled.
 
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
+    :param reads_age: a request may say when it was first sent, in a header or by a key that is a UUID of version 7.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
     :param double_click_wait: the seconds that a duplicate waits for a running request in LEASED or PHASED mode.
     :param is_optional: the method is not among those of the policy, and is protected only if its client sends a key.
@@ -58,8 +59,8 @@ def plan_for(
     :param sent_as: the method that the client sent, if the view has changed it. It is part of the endpoint's name.
     """
     # A method override middleware may have set the method in lowercase.
-    settings = current()
     method = method.upper()
+    settings = current()
     case = settings, view, method, action, sent_as
     plan: Plan | None = policy.derived.get(case)
     if plan is not None:
@@ -80,6 +81,7 @@ def plan_for(
             is_optional=is_optional,
         )
     elif resolved.verify is not None:
+        # The method is not protected, but must not bypass the signature check. Borrow any method's plan to refuse it.
         usual = plan_for(policy, view, min(resolved.methods), action)
         if usual:  # Not cached, because a client can invent any number of methods.
             plan = replace(usual, refuses_method=True)

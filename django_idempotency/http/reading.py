@@ -1,4 +1,8 @@
-"""The first step of a request: read its key, its caller and its content."""
+"""The first step of a request: read its key, its caller and its content.
+
+The *principal* is the text that names the caller, such as ``auth.user:5``. A *partner* or *client* is a caller without
+a user, who is named by an OAuth application or an API key instead.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +51,7 @@ from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .senders import read_sender
 from .special_cases.deliveries import as_delivery
-from .special_cases.guests import find_former_principal
+from .special_cases.guests import find_former_principal, keep_session_cookie
 from .special_cases.missed_fields import warn_if_field_is_missed
 from .special_cases.verification import require_signature
 
@@ -99,7 +103,7 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
         found = found or _accept_without_key(plan, reader.request)
     except IdempotencyError as error:
         logger.info("A request to %s is refused: %s.", plan.endpoint, error.slug)
-        # Any other scope was chosen with such callers in mind, and refuses them on purpose.
+        # Warn only under a built-in scope that may be unsuitable. Any other one refuses such callers on purpose.
         if isinstance(error, AnonymousScope) and plan.policy.scope in GENERIC:
             _warn_of_unnamed_caller(plan, reader)
         if outcome := outcome_of(error):
@@ -108,7 +112,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     bookmark.restore()
     if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
         return found
-    # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.
+    # The request has no key, but in PHASED mode the sweeper needs a record to finish the operation. So make a key up.
+    # No client can send it again, so the caller and the content are left empty.
     nobody = build_scope(WITHOUT_KEY, plan.endpoint)
     content = Content("", "", EmptyBody())
     return KeyedRequest(nobody, str(uuid4()), content, counted_as=found)
@@ -123,7 +128,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
         principal = call_and_rewind(request, view_request, reader.read_principal, policy)
-        principal = _find_former_principal(plan, reader, key, principal) or principal
+        principal = _recognise_renamed_caller(plan, reader, key, principal) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
             _warn_if_partner_is_unprotected(plan, reader)
             return RequestOutcome.ANONYMOUS
@@ -161,7 +166,7 @@ def _read_content(policy: ResolvedPolicy, reader: Reader, principal: str | None,
 
 
 def _names_partners(plan: Plan, reader: Reader) -> bool:
-    """A scope of the project refuses callers without a user on purpose."""
+    """Return whether a partner may own a key. If the project's own scope gives them no name, that is on purpose."""
     return plan.policy.scope in (*GENERIC, by_user_or_session) and not reader.has_scope_hook()
 
 
@@ -192,13 +197,17 @@ def _warn_if_partner_is_unprotected(plan: Plan, reader: Reader) -> None:
         )
 
 
-def _find_former_principal(plan: Plan, reader: Reader, key: str, principal: str | None) -> str | None:
-    """Return the name that the caller had when the key was recorded, if that was another one."""
+def _recognise_renamed_caller(plan: Plan, reader: Reader, key: str, principal: str | None) -> str | None:
+    """Return the principal under which the key was recorded, if the caller has another one by now. Otherwise None."""
     request, view_request = reader.request, reader.view_request
     read_again = partial(call_and_rewind, request, view_request, reader.read_principal, plan.policy)
-    if hasattr(getattr(request, "session", None), GUEST_NAME):
+    if hasattr(getattr(request, "session", None), GUEST_NAME):  # by_user_or_session() sets it for a guest.
         reader.is_guest = True
-        return find_former_principal(request, plan, key, read_again)
+        former = find_former_principal(request, plan, key, read_again)
+        if former:
+            keep_session_cookie(request)
+        return former
+    # An older record may name its caller by a token of django-rest-knox, and not by their user.
     may_name_tokens = plan.policy.scope not in (None, by_user) or reader.has_scope_hook()
     if not may_name_tokens or would_authenticate(view_request, "auth"):
         return None

@@ -1,4 +1,9 @@
-"""The step after the handler: render its response, and find the status that decides whether it is recorded."""
+"""The step after the handler: render its response, and find the status that decides whether it is recorded.
+
+A response has up to three statuses here. ``final.status_code`` is what the client gets. ``status`` is what the view
+meant, such as 400 for a page that shows form errors with 200. ``judged_as``, unless it is None, is what the outcome
+rules go by instead of ``status``, such as 503 for a deadlock that an exception handler has turned into a 400.
+"""
 
 from __future__ import annotations
 
@@ -70,13 +75,13 @@ def render_and_classify(
             recorded = replace(recorded, headers=(*recorded.headers, RAISED))
         return recorded
 
-    # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
-    # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
+    # A page that shows a form again has status 200 or 422. If all its forms have errors, it counts as a 400. If only
+    # some have, the view may have saved the others, so ``status`` stays and the key is released only without writes.
     if have_errors and all(have_errors):
         status = 400
     if exception is None and any(have_errors):
         judged_as = 400
-    # A provider cannot correct an event, so its next delivery must run.
+    # A client corrects a refused request. A webhook's provider sends the same event again, and that must run.
     is_refused = is_refusal(status, exception) and not plan.is_webhook
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success, is_refused)
 
@@ -142,7 +147,8 @@ def _effective_status(response: HttpResponseBase, exception: BaseException | Non
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
     declared = None if exception is None else declared_status(exception)
-    if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
+    is_client_error = any(each in range(400, 500) for each in (response.status_code, declared))
+    if is_client_error and response.has_header("Retry-After"):  # The client is asked to retry, as by a throttle.
         return 503
     if (declared or response.status_code) == 422 and _is_validation_error(exception):
         return 400

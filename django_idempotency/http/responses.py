@@ -1,4 +1,8 @@
-"""Turn a response into the value that is recorded, and a recorded value into a response."""
+"""Turn a response into the value that is recorded, and a recorded value into a response.
+
+Among its headers, a recorded response has *notes*: pseudo-headers such as ``:class``, which say how to rebuild the
+response, and are never sent.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +91,7 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
     cls = _CLASSES.get(dict(original.headers).get(_CLASS, ""), HttpResponse)
     response = _make(cls, original.body, original.status)
     del response["Content-Type"]
-    for name, value in select_replayable(original.status, original.headers):  # Formats up to 7 have more.
+    for name, value in select_replayable(original.status, original.headers):  # An old record may have others.
         if is_header_name(name):
             response[name] = value
     _set_url(response)

@@ -1,4 +1,8 @@
-"""Name what may choose the tenant of a request: its host, its tenant, its headers and its credential."""
+"""Read the *sender* of a request: its host, ``request.tenant``, headers such as ``X-Tenant``, and its API key.
+
+A project may choose the tenant by any of these. They are part of the fingerprint, so a user who sends one key to two
+tenants gets a 422, and not the first tenant's response.
+"""
 
 from __future__ import annotations
 
@@ -42,13 +46,10 @@ _API_KEY_AUTHORIZATION = re.compile(r"(api[_-]?)?key |(\w+ )?([a-z]+[_-])?(test|
 
 
 def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy) -> Sender:
-    """Return what differs for another tenant, but not for a renewed token, a port or a trace id.
-
-    The texts are part of the stored format.
-    """
+    """Leave out what may change in a retry, such as a renewed token. The texts are part of the stored format."""
     meta = request.META
     headers = [f"{name}: {meta[name]}" for name in sorted(_TENANT_HEADERS.intersection(meta)) if meta[name]]
-    # With these scopes, a project has said which credentials are one caller.
+    # A project that sets one of these scopes has decided how credentials count, so they are not compared here.
     is_decided = policy.scope is by_user or policy.scope is by_credential
     credential = "" if is_decided else name_lasting_credential(view_request) or _hash_api_key(meta)
     return (
@@ -81,7 +82,7 @@ def _name_tenant(request: HttpRequest, view_request: Any) -> str:
 
 
 def _identify(tenant: Any) -> str:
-    """Not by ``str()`` of any object, which may show its address in memory, or a name that is edited."""
+    """Return the tenant's id. Its ``str()`` could show an address in memory, or a name that somebody edits."""
     if isinstance(tenant, str | int | UUID):
         return str(tenant)
     for name in ("pk", "id", "schema_name", "slug", "name"):
@@ -92,7 +93,7 @@ def _identify(tenant: Any) -> str:
 
 
 def _read_host(meta: dict[str, Any]) -> str:
-    """Not by ``get_host()``, which would refuse a request that the view serves without a key."""
+    """Avoid ``get_host()``: its check of ALLOWED_HOSTS would refuse a request that the view serves without a key."""
     forwarded = meta.get("HTTP_X_FORWARDED_HOST") if settings.USE_X_FORWARDED_HOST else None
     return _remove_port(forwarded or meta.get("HTTP_HOST") or meta.get("SERVER_NAME", ""))
 

@@ -1,4 +1,7 @@
-"""Rebuild the result of ``as_view()`` from a protected subclass, keeping its arguments and attributes."""
+"""Rebuild the result of ``as_view()`` from a protected subclass, keeping its arguments and attributes.
+
+A *tracer* is the wrapper that a monitoring tool such as Sentry or Datadog puts around a view, to record a *span*.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from ..internals.python import defining_module
 from ..internals.tracers import is_tracer, strip_tracers, trace_like
 
 _ONLY_MARKING = (csrf_exempt.__module__, non_atomic_requests.__module__)
-"""The modules whose wrappers only carry an attribute. That of ``atomic()`` is defined in ``contextlib``."""
+"""Their decorators only set an attribute. ``@atomic`` is not mistaken for one: its wrapper is in ``contextlib``."""
 
 
 def build_subclass(cls: type, *mixins: type, **attributes: Any) -> type[Any]:
@@ -48,9 +51,9 @@ def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
     """Return a view of ``subclass`` with the arguments, attributes and spans of ``view``, which is one of ``cls``."""
     plain = _repeat_as_view(view, cls)
     rebuilt = _repeat_as_view(view, subclass)
-    # Only what the subclass changes. A decorator may have changed other attributes, such as login_required.
+    # The result gets all attributes of the old view, such as csrf_exempt, except those that the subclass changes.
     own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
-    # On a proxy, setting __wrapped__ would make it call the unprotected view.
+    # update_wrapper() sets __wrapped__, which would make a proxy call the unprotected view. So go beneath all proxies.
     inner = strip_tracers(rebuilt)
     while _is_proxy(inner):
         inner = strip_tracers(inner.__wrapped__)

@@ -128,13 +128,14 @@ def is_ninja_operation(layer: Any) -> bool:
 
 
 def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str | None:
+    """Return the name of a class or a module that checks access in ``layer``, or None. ``cls`` is its view class."""
     if isinstance(layer, MethodType):
-        if not isinstance(layer.__self__, View):
+        if not isinstance(layer.__self__, View):  # a method of another object, such as a ModelAdmin
             return _find_base(type(layer.__self__).__mro__) or _find_by_super(layer)
         if _find_name(layer) != "dispatch":
             return _find_by_super(layer)  # The checks of dispatch run before the other methods of the view.
         return _find_in_class(cls, _bases_after(layer), methods)
-    if not isinstance(cls, type):
+    if not isinstance(cls, type):  # a function view, or the wrapper of a decorator
         return _find_module(layer)
     if isinstance(layer, FunctionType):  # A decorator around as_view() only copies the attribute with the class.
         return _find_module(layer) or _find_in_class(cls, cls.__mro__, methods)
@@ -239,7 +240,8 @@ def validate_name(view: Any) -> None:
     name = dotted_path(view)
     if isinstance(view, type) or is_dummy(view):  # After a dummy, the real view comes with each request.
         return
-    if "<" not in name and isinstance(unwrap(view), FunctionType):
+    has_unique_name = "<" not in name and isinstance(unwrap(view), FunctionType)  # no <lambda> or <locals>
+    if has_unique_name:
         return
     if isinstance(view, partial) and not (view.args or view.keywords):
         view = view.func  # method_decorator makes a new one for each call.

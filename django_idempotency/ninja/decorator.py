@@ -128,7 +128,7 @@ def _validate(function: Any) -> None:
 
 
 def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
-    """Add the contract to the ``openapi_extra`` of an operation. Its mounts copy it."""
+    """Describe the key and the refusals in ``openapi_extra``, which Ninja copies wherever the router is mounted."""
     try:
         resolved = current().resolve(policy)
     except ImproperlyConfigured:
@@ -136,7 +136,7 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
     if current().OBSERVE_ONLY or not resolved.methods.issuperset(operation.methods):
         return  # Ninja describes all methods of an operation at once, so all of them must be protected.
     extra = dict(operation.openapi_extra or {})
-    # Ninja has numbers, and "409" beside 409 would be one name twice in the JSON.
+    # Ninja uses integers for statuses. A project's "409" beside 409 would become a duplicate key in the JSON.
     responses = extra["responses"] = {
         int(status) if str(status).isdigit() else status: each for status, each in extra.get("responses", {}).items()
     }

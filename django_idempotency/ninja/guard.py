@@ -1,7 +1,8 @@
 """Guard an operation of Django Ninja for one request.
 
-The key is claimed inside the ``run`` of the operation: after authentication and throttles, and before the arguments are
-validated.
+An *operation* is Ninja's object for one function of an API. Its ``run`` calls its *checks* (authentication and
+throttles), validates the arguments, and calls the function. If the checks return a response, ``run`` sends that
+instead. So the guard runs a copy of the operation whose checks also claim the key, and return any recorded response.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from ..transactions.errors import is_connection_failure
 from ..transactions.request import RequestTransactions
 
 _APPLIED = "_idempotency_in_force"
+"""The attribute in which the guard leaves its policy on the request. Without it, the function refuses to run."""
 
 
 def is_policy_applied(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
@@ -151,10 +153,14 @@ class Guard(FrameworkAdapter):
         self.exception = error
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
-        """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
+        """Name the caller by their user, or else by their API key. The decoded claims of a token are neither.
+
+        Ninja's authentication may *set* ``request.user``. What it *returns* is in ``request.auth``, and may be a user,
+        an API key, or just True.
+        """
         if policy.scope is by_user_or_session and not (self._has_set_user() or self._may_be_guest()):
-            return self._find_returned_user()
-        if policy.scope not in GENERIC:
+            return self._find_returned_user()  # The scope sees only request.user, and would take them for a guest.
+        if policy.scope not in GENERIC:  # by_user_or_session, or a scope of the project
             return super().read_principal(policy)
         if self._has_set_user() and self._needs_id_of_user(policy):
             return by_user(self.request)  # A user without a permanent id is refused: others may have the same API key.
@@ -179,13 +185,13 @@ class Guard(FrameworkAdapter):
         return read_content(self.request, lambda: self._find_any_user(policy), (), self.kwargs, policy)
 
     def _find_any_user(self, policy: ResolvedPolicy) -> str | None:
-        """The authentication may have let in the user of the session, and have returned their company.
+        """Name the user for the fingerprint. ``request.auth`` and ``request.user`` may differ, and then both count.
 
         :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
         """
         returned = self._find_returned_user()
-        other = by_user(self.request)  # It may also have returned a technical user, who acts for this one.
-        if returned and other and other != returned:
+        other = by_user(self.request)
+        if returned and other and other != returned:  # For example, a service account acts for the session's user.
             return f"{returned} for {other}"
         if not (returned or other) and self._needs_id_of_user(policy):
             raise AnonymousScope

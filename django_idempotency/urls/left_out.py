@@ -1,4 +1,7 @@
-"""Log and count the keys that reach a view which ``protect(strict=False)`` has left out."""
+"""Log and count the keys that reach a view which ``protect(strict=False)`` has left out.
+
+A view is *left out* if ``protect()`` could not protect it, and the project has not excluded it either.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""``protect()``: copy a tree of URL patterns, with protected views in the place of those that it has."""
+"""``protect()``: copy a tree of URL patterns, with protected views in the place of those that it has.
+
+A pattern whose view stays unprotected is *omitted*: its copy carries an ``Omission`` with the reason. It is *excluded*
+if that is intended, as for a login view or one named in ``exclude``. Otherwise it is *left out*, which is reported.
+"""
 
 from __future__ import annotations
 
@@ -116,6 +120,7 @@ class _PatternCopier:
         self._protector = protector
         self._exclusions = exclusions
         self.unmatched = list(exclusions)
+        """The exclusions that have matched nothing so far. Any that remains is probably a typo."""
 
     def copy_all(self, patterns: Iterable[Pattern], namespaces: list[str]) -> list[Pattern]:
         return [self._copy(pattern, namespaces) for pattern in patterns]

@@ -63,7 +63,8 @@ class ViewProtector:
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
             raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
-        # A tracer is the wrapper of a monitoring tool. view_inside() unwraps only Django's own decorators.
+        # Take off the wrapper of a monitoring tool (a tracer) or one of Django's own decorators, protect the view
+        # inside, and put the wrapper back. view_inside() finds nothing beneath any other decorator.
         is_result_of_as_view = view.cls and not view_inside(strip_tracers(view.callback))
         if is_tracer(view.callback) and not is_result_of_as_view:  # rebuild_view() keeps the tracers of that one.
             return trace_like(view.callback, self.protect(view.callback.__wrapped__))

@@ -25,7 +25,7 @@ from ...core.fingerprint import (
 from ...core.nesting import MAX_DEPTH, is_too_deep
 
 _LARGE_FORM, _LARGE_JSON = 1024 * 1024, 256 * 1024
-"""Above these sizes, a record of scheme 1 may have the bytes of a body in its fingerprint, instead of the values."""
+"""Above these sizes, an old record (fingerprint scheme 1) may have hashed the raw bytes, so those are hashed too."""
 
 _LARGEST_WITHOUT_LIMIT = 16 * 1024 * 1024
 """Applies if the project has turned Django's limit off. Its view may stream a file that does not fit into memory."""
@@ -38,7 +38,7 @@ def read_document(content_type: str, file: Any, size: int, media_type: MediaType
     is_form = content_type == FORM
     if not is_form and not is_json(content_type):
         return None
-    if not is_form and size > MAX_DEPTH:  # Each level takes a byte.
+    if not is_form and size > MAX_DEPTH:  # A shorter body cannot be nested too deep.
         _refuse_deep_json(file)
     is_large = size > (_LARGE_FORM if is_form else _LARGE_JSON)
     if is_large and _exceeds_upload_limit(size, needs_fields=needs_fields):
@@ -68,7 +68,8 @@ def _refuse_deep_json(file: Any) -> None:
 
 
 def _parse_form(raw: bytes, media_type: MediaType) -> FormBody | None:
-    # Django decodes unescaped bytes differently than the same bytes escaped. With white space, it may be any text.
+    # Parse only printable ASCII. Django decodes other bytes differently from their %-escapes, and a body with spaces
+    # may be no form at all.
     if re.search(rb"[^!-~]", raw) or looks_like_json(raw):
         return None
     try:

@@ -32,7 +32,7 @@ def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
         body = peek(request, lambda file: _read_file(request, file, needs_fields=needs_fields))
     except UnreadablePostError as error:
         raise MalformedBody(BROKEN_OFF) from error
-    if body is None:
+    if body is None:  # The stream is consumed, usually because the CSRF check has parsed a multipart form.
         from .uploads import read_parsed_form
 
         return read_parsed_form(request)

@@ -30,7 +30,8 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
     )
     if not (isinstance(policy.scope, WebhookScope) and policy.scope.hook):
         return keyed
-    # Up to format 2, all hooks of a provider shared a scope.
+    # A hook is one of several webhooks that a project has at one provider. Each has a scope of its own, but records up
+    # to storage format 2 are in one scope for the whole provider. If this delivery has its record there, use that.
     provider = call_and_rewind(request, keyed.origin, policy.scope.read_provider, keyed.origin)
     shared = build_scope(provider, endpoint_of(keyed.scope))
     if shared == keyed.scope:
@@ -45,7 +46,7 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
 
 
 def replay_delivery(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
-    """An event is handled even if its response is not kept. After a 410, the provider would go on, or stop the hook."""
+    """If the body was not recorded, send an empty one. After the usual 410, a provider would retry or stop sending."""
     try:
         return replay(recorded, policy, request)
     except ResponseNotStored:

@@ -1,7 +1,7 @@
 """Keep what the receivers of ``user_login_failed`` have written, as django-axes does to lock a caller out.
 
-A refusal usually keeps them anyway. But a rule of the project, a webhook's policy or ``rollback_on_exception`` may roll
-it back, and a key must not give a caller unlimited guesses.
+Such writes are usually committed with the view's 4xx. But an outcome rule, a webhook's policy or
+``rollback_on_exception`` may roll them back, and sending a key must not give a caller unlimited guesses.
 """
 
 from __future__ import annotations
@@ -49,6 +49,6 @@ def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], used
     with watch_writes(used) as writes:
         try:
             again()
-        except Exception as error:
+        except Exception as error:  # A receiver that writes and then raises has locked the caller out, as it should.
             if isinstance(error, DatabaseFailure) or not writes.has_tried_write():
                 logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)

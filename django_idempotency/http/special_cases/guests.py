@@ -1,4 +1,10 @@
-"""Recognise a guest's retry even if their session was cycled or flushed since the first attempt."""
+"""Recognise a guest's retry even if their session was cycled or flushed since the first attempt.
+
+A *guest* is a visitor who is not logged in. The scope ``by_user_or_session`` gives a guest a *name*, usually a hash of
+the session key, and caches it in the attribute ``GUEST_NAME`` of the session. That name is part of the principal, the
+owner of the key. If a checkout calls ``flush()`` or ``cycle_key()``, the name changes, so a retry must look for its
+record under the guest's *former name*.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +48,7 @@ def delay_session_deletion(request: HttpRequest, claim: Claim) -> None:
 
 
 def keep_former_name(request: HttpRequest) -> None:
-    """Note the name of a guest in their session, if the view has replaced it. A retry may have the new cookie.
+    """If the view has replaced the session, store the guest's former name in the new one, which a retry may send.
 
     After ``flush()``, this begins a session. Otherwise the client would drop its cookie, and pass for a new visitor.
     """
@@ -58,26 +64,38 @@ def find_former_principal(
 
     Records are only created for valid sessions, so a forged cookie matches none.
     """
-    session = request.session
-    cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
-    name = getattr(session, GUEST_NAME)
-    former = None
-    if name:
-        former = session.get(_FORMER_NAME)
-    elif cookie:
-        former = name_session(cookie)
-    if not former:
+    former_name = _find_former_name(request)
+    if not former_name:
         return None
-    setattr(session, GUEST_NAME, former)
+    # Run the scope again as if the guest still had that name. The project's scope may add to it, such as a tenant.
+    session = request.session
+    name = getattr(session, GUEST_NAME)
+    setattr(session, GUEST_NAME, former_name)
     try:
-        principal = read_principal()  # The scope of the project may add something to the name, such as a tenant.
+        principal = read_principal()
     finally:
         setattr(session, GUEST_NAME, name)
     if not principal or not has_record(plan.policy, build_scope(principal, plan.endpoint), key):
         return None
-    # SessionMiddleware deletes the cookie of an empty session, and the next retry needs it. A modified session would
-    # replace the cookie that the first response has set.
-    was_modified = session.modified
-    session[_FORMER_NAME] = former
-    session.modified = was_modified
     return principal
+
+
+def _find_former_name(request: HttpRequest) -> str | None:
+    if getattr(request.session, GUEST_NAME):
+        # The session is valid. If the first response has set its cookie, keep_former_name() has left the old name here.
+        former_name: str | None = request.session.get(_FORMER_NAME)
+        return former_name
+    # There is no valid session. If the first response was lost, the client still sends the cookie of the deleted one.
+    cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
+    return name_session(cookie) if cookie else None
+
+
+def keep_session_cookie(request: HttpRequest) -> None:
+    """Keep SessionMiddleware from changing the cookie by which a guest was recognised, since the next retry needs it.
+
+    It deletes the cookie of an empty session, and sets that of a modified one. So store a value, and hide the change.
+    """
+    session = request.session
+    was_modified = session.modified
+    session[_FORMER_NAME] = _find_former_name(request)
+    session.modified = was_modified

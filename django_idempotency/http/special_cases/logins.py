@@ -19,7 +19,7 @@ def _notice_login(**_: Any) -> None:
     claim = find_current_claim()
     while claim is not None:  # The view may have called a function under once.
         endpoint = endpoint_of(claim.row.scope)
-        if endpoint.rpartition(":")[2] in UNSAFE_METHODS:
+        if endpoint.rpartition(":")[2] in UNSAFE_METHODS:  # The endpoint of a view ends in its HTTP method.
             claim.after_end.append(partial(_warn, endpoint))  # Deferred: a log handler could break the transaction.
         claim = claim.outer
 

@@ -34,6 +34,7 @@ class SessionKeeper:
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self._original: Any = None
+        """The session as the handler got it. None before the handler, and once ``keep_login`` has dealt with it."""
         self._original_key: str | None = None
 
     @property
@@ -46,7 +47,7 @@ class SessionKeeper:
             self._original, self._original_key = self._session, getattr(self._session, "session_key", None)
         else:
             self._skip_saving()
-            self._skip_saving_if_rolled_back()  # A missing partition causes a rollback, even of a new session.
+            self._skip_saving_if_rolled_back()  # Claiming may have rolled back, as when a partition was missing.
 
     def after_commit(self, status: int) -> None:
         self.keep_login(has_failed=status >= 500)
@@ -57,7 +58,7 @@ class SessionKeeper:
         if fails_whole_request(error):
             self._skip_saving_if_rolled_back()
         if isinstance(error, LeaseLost | InProgress | Held):
-            self._skip_saving()  # The retry needs it as it was, such as with its cart.
+            self._skip_saving()  # The client will retry, and needs the session as it was, such as with its cart.
         is_outage = isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict)
         if is_outage and isinstance(self._session, SessionBase) and not self._session.modified:
             prevent_saving(self._session)  # SessionMiddleware might fail to read it, and send 500.
@@ -75,7 +76,8 @@ class SessionKeeper:
         if _may_have_row(session) and session.session_key != self._original_key:
             # SessionMiddleware reports an outage itself. CreateError means that a replica did not have the row yet.
             with suppress(DatabaseFailure, CreateError):
-                if self._original_key is not None and not (has_failed and SESSION_KEY in session):
+                has_crashed_after_login = has_failed and SESSION_KEY in session
+                if self._original_key is not None and not has_crashed_after_login:
                     session.delete(self._original_key)
                 if isinstance(session, SessionStore) and _has_lost_row(session):
                     session.save(must_create=True)

@@ -1,4 +1,4 @@
-"""Record a streamed response, whose beginning is read before the commit, and whose rest is sent after it."""
+"""Record a streamed response. Up to ``max_response_bytes`` are read before the commit, and any rest after it."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ _FAILED = f"The stream of %s has failed while it was recorded for its key, so th
 
 
 def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
-    """Return what a retry will receive, and log what the client of this request will miss."""
-    if response.is_async:  # It is not read.
+    """Return what a retry will receive, and warn if recording the stream delays it or fails."""
+    if response.is_async:  # An asynchronous stream is recorded without its body.
         return plan.capture(response, plan.policy)
 
     def warn(template: str) -> None:
-        if plan.policy.max_response_bytes:  # Otherwise the project has followed the advice.
+        if plan.policy.max_response_bytes:  # If it is 0, the project has done what the warning advises.
             claim.after_end.append(partial(warn_once, plan.endpoint, template, plan.endpoint))
 
     began = monotonic()
@@ -35,6 +35,6 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
         raise
     if response.get("Content-Type", "").startswith("text/event-stream") or monotonic() - began > _SLOW:
         warn(_HELD_BACK)
-    if recorded.body is None:
+    if recorded.body is None:  # The rest is sent after the COMMIT, which would close a cursor that it reads from.
         claim.guards.patches.save_remaining_rows()
     return recorded

@@ -1,4 +1,7 @@
-"""Find the protected REST framework views of a project."""
+"""Find the protected REST framework views of a project.
+
+A *mark* is what ``@idempotent`` leaves on a handler: fields that override the view's policy, the *base* policy.
+"""
 
 from __future__ import annotations
 
@@ -206,6 +209,7 @@ def _admits_api_keys(view: ViewInUse) -> bool:
 
 
 def _is_enough(view: ViewInUse, holds: Callable[[Any], bool]) -> bool:
+    """Return whether the view surely admits a caller who passes only the permissions for which ``holds`` is true."""
     permissions = read_attribute(view, "permission_classes")
     are_known = isinstance(permissions, list | tuple) and not overrides(view.cls, "get_permissions")
     return are_known and all(evaluate_permission(each, holds) for each in permissions)

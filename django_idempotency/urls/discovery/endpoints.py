@@ -78,12 +78,13 @@ def _endpoints_of(view: ViewInUse) -> Iterator[Endpoint]:
     drf = drf_inspection()
     has_hook = drf is not None and drf.has_policy_hook(view)
     omitted = view.omission.methods if view.omission else frozenset()
+    # The methods to list even if they have no policy, because they should have one.
     expected = (current().METHODS | omitted) - _methods_behind_signatures(view)
     for method, name in _name_handlers(view).items():
         if method not in expected and method not in policies:
             continue
         for url in _urls_of(view):
-            if has_hook:
+            if has_hook:  # The view's get_idempotency_policy() decides for each request.
                 yield Endpoint(url, method, name, is_protected=True, policy=None)
             elif method in policies:
                 yield Endpoint(url, method, name, is_protected=True, policy=policies[method])

@@ -46,6 +46,7 @@ def _build_protection(
         view=name,
         policy=policy,
         endpoints=frozenset((endpoint, method) for method in protected_methods),
+        # The admin mixin sets idempotency_identity, so that its wrappers of one ModelAdmin count as one view.
         identity=id(own_attribute(view.view, "idempotency_identity") or original_of(_find_origin(view))),
         asks_middleware=True,
         models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),

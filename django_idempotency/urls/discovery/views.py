@@ -2,6 +2,9 @@
 
 A *handler* is a method such as ``post()`` or ``create()``. The *layers* of a view are the callable itself and all that
 it wraps. No view is called here: ``mentions()`` only looks for a name in its code.
+
+``idempotent_view`` sets two attributes on its wrapper: ``idempotency_policy``, and ``idempotency_origin``, which is the
+view that it wraps. ``functools.wraps`` and ``as_view()`` copy both to the layers above.
 """
 
 from __future__ import annotations
@@ -115,7 +118,8 @@ class Protection:
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param skipped_guard: the module of a decorator of its handler that is known to check access.
     :param models: the models that the view names, as ``find_named_models`` returns them.
-    :param meant_for: the methods of the handlers that it was declared for. Empty if other views may inherit it too.
+    :param meant_for: the HTTP methods of the handlers that the policy was written for, so that a system check can warn
+        if it covers none of them. Empty if that is unknown, as for a policy that several views inherit.
     """
 
     view: str
@@ -324,9 +328,9 @@ def reached_classes(cls: Any) -> Iterator[type]:
             return
         if not isinstance(dispatch, FunctionType) or mentions(dispatch, "super"):
             continue
-        if mentions(dispatch, "dispatch"):
+        if mentions(dispatch, "dispatch"):  # It calls a base class by name, and not by super().
             classes = _skip_to_named_class(dispatch, classes)
-        elif not _has_method_that_dispatches(cls):
+        elif not _has_method_that_dispatches(cls):  # Not even a helper method calls the next dispatch.
             return
 
 
