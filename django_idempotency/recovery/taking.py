@@ -1,4 +1,8 @@
-"""Take the due claims of one system. Those that would be declined after ``give_up_after`` come first."""
+"""Take over the due claims of one system, one at a time.
+
+A claim is *urgent* if its call has never been executed, because it then counts as declined after ``give_up_after``.
+Urgent claims are taken first, beginning with the nearest deadline.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ _LOOK_EVERY = 2.0
 
 
 class DueClaims:
-    """Each sweep and each helper has its own."""
+    """The due claims of one system. Each sweep and each of its helpers has an instance of its own."""
 
     def __init__(self, alias: str, system: str) -> None:
         self.alias = alias
@@ -25,12 +29,14 @@ class DueClaims:
         self._options = _find_options(system)
         self.longest_timeout = max((each.timeout.total_seconds() for each in self._options.values()), default=0.0)
         self.skips_urgent = False
+        """The sweep sets this after a 429 for an urgent claim, to see whether an ordinary claim gets one too."""
         self.was_urgent = False
         """Whether the last claim was taken for its deadline."""
         self._urgent: list[UUID] = []
         self._next_look = 0.0
 
     def take(self, owner_token: UUID, *, place: float) -> Record | None:
+        """Take an urgent claim, or else the one at ``place``, from 0 for the oldest to 1 for the newest."""
         lease = current().LEASE.total_seconds()
         record = None if self.skips_urgent else self._take_urgent(owner_token, lease)
         self.was_urgent = record is not None
@@ -40,11 +46,12 @@ class DueClaims:
         if self._options and time.monotonic() >= self._next_look:
             self._urgent = backlog.find_urgent(self.alias, self.system)
             self._next_look = time.monotonic() + _LOOK_EVERY
-        # Other sweepers have the same list. After each claim that one of them has got, choose from more of it.
-        for among in (1, 4, 16, 64, 256):
+        # Try the most urgent claim first. Other sweepers have the same list, so whenever one of them was faster, pick
+        # at random from a wider window, where they are less likely to pick the same.
+        for window in (1, 4, 16, 64, 256):
             if not self._urgent:
                 return None
-            position = random.randrange(min(among, len(self._urgent)))  # noqa: S311 - no secret
+            position = random.randrange(min(window, len(self._urgent)))  # noqa: S311 - no secret
             record_id = self._urgent.pop(position)
             if not self._urgent:
                 self._next_look = 0.0  # There may be more.
