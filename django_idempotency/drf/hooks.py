@@ -31,6 +31,9 @@ else:
 class Hooks(_Base):
     idempotency_policy: IdempotencyPolicy | None = IdempotencyPolicy()
 
+    _idempotency_policy_in_effect: ResolvedPolicy | None = None
+    """The policy of this request, with the fields of its handler's ``@idempotent``. Set before the key is read."""
+
     def get_idempotency_policy(self) -> IdempotencyPolicy | None:
         """Return the policy for this request, or None to leave it unprotected. Not called for GET, HEAD and OPTIONS.
 
@@ -50,6 +53,8 @@ class Hooks(_Base):
 
         :raises MalformedKey: the request has an invalid key.
         """
+        # An override may call super() without the policy. That of the class may name another place for the key.
+        policy = policy or self._idempotency_policy_in_effect
         if policy is None:
             policy = current().resolve(self.idempotency_policy or IdempotencyPolicy())
         return read_key(django_request(request), policy.key, request)

@@ -38,6 +38,7 @@ class ViewReader(FrameworkAdapter):
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         if not has_key_hook(self._view):
             return read_key(django_request(self.view_request), policy.key, self.view_request)
+        self._view._idempotency_policy_in_effect = policy  # noqa: SLF001 - the mixin's own
         key = self._view.get_idempotency_key(self.view_request, policy)
         return None if key is None else check_built_key(key)  # An override may return "" if there is none.
 

@@ -11,7 +11,7 @@ from django.utils import timezone
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy, operations
-from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view, validation
 from django_idempotency.keys import from_header
 from django_idempotency.models import IdempotencyKey
@@ -56,6 +56,21 @@ def test_a_key_hook_that_omits_the_policy_reads_the_key_by_that_of_the_view():
         post = staticmethod(pay)
 
         def get_idempotency_key(self, request, policy=None):
+            return f"a-{super().get_idempotency_key(request)}"
+
+    assert record_of_two_attempts(Pay.as_view()).key == "a-other"
+
+
+def test_a_key_hook_that_omits_the_policy_reads_the_key_where_the_handler_has_it():
+    class Pay(IdempotencyMixin, APIView):
+        idempotency_policy = IdempotencyPolicy(scope=lambda request: "ann")
+        permission_classes = ()
+
+        @idempotent(key=from_header("X-Key"))
+        def post(self, request):
+            return pay(request)
+
+        def get_idempotency_key(self, request, policy):
             return f"a-{super().get_idempotency_key(request)}"
 
     assert record_of_two_attempts(Pay.as_view()).key == "a-other"
