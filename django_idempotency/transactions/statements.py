@@ -15,6 +15,18 @@ from django.dispatch import receiver
 
 _COMMENT = re.compile(r"/\*(?!M?!).*?\*/|^\s*--.*?$", re.DOTALL | re.MULTILINE)  # MariaDB runs what is in /*! */.
 
+_NAME_OR_TEXT = re.compile(
+    r"""
+    (?P<kept> "[^"]*" | `[^`]*` | /\*.*?\*/ )  # An apostrophe in a quoted name or in a comment opens no literal.
+    | '[^']*'
+    | --[^\n]*
+    """,
+    re.DOTALL | re.VERBOSE,
+)
+
+_DEPENDS_ON_DIALECT = re.compile(r"[\\$#]|--\S")
+"""Escapes, dollar quotes and comments that only some databases have. With these, the end of a literal is in doubt."""
+
 _SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK\s+TO\s+)?SAVEPOINT\s+(?P<name>\S+)", re.IGNORECASE)
 
 _WRITE = re.compile(
@@ -95,7 +107,15 @@ def names_table(sql: str, table: str) -> bool:
 
 def find_all_tables(sql: str) -> set[str]:
     """Return the tables that any of the statements in this text may write to."""
-    return {table for each in split(sql) if not read_savepoint(each) for table in find_tables(each)}
+    statements = split(_remove_literals(sql))
+    return {table for each in statements if not read_savepoint(each) for table in find_tables(each)}
+
+
+def _remove_literals(sql: str) -> str:
+    """Also remove the comments at the ends of lines, so that a read with ``note = 'update'`` stays a read."""
+    if _DEPENDS_ON_DIALECT.search(sql):
+        return sql
+    return _NAME_OR_TEXT.sub(lambda found: found["kept"] or " ", sql)
 
 
 def find_tables(statement: str) -> Iterator[str]:
