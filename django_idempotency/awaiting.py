@@ -69,7 +69,8 @@ def to_sync(function: Callable[..., Awaitable[_T]]) -> Callable[..., _T]:
 def _watch_event_loop(of_thread: Sequence[BaseDatabaseWrapper]) -> ExitStack:
     """Refuse the queries of this request on the connections of the event loop, which other requests may share."""
     watch = ExitStack()
-    watch.callback(_of_thread.reset, _of_thread.set(of_thread))
+    token = _of_thread.set(of_thread)
+    watch.callback(_of_thread.reset, token)
     for connection in of_thread:
         watch.enter_context(connections[connection.alias].execute_wrapper(_refuse_beside_transaction))
     return watch
@@ -93,7 +94,9 @@ def to_async(function: Callable[..., _T]) -> Callable[..., Awaitable[_T]]:
     in_thread = sync_to_async(function)
 
     async def to_the_end(*args: Any, **kwargs: Any) -> _T:
-        context = copy_context()  # Reports of errors would show the values of a dict, such as an API key.
+        # run() replaces this by the context that its task ends with. It stays a Context, because reports of errors
+        # would show the values of a dict, such as an API key.
+        context = copy_context()
 
         async def run() -> _T:
             nonlocal context

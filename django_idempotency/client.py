@@ -60,8 +60,10 @@ class _UntilDeadline(Retry):
     """
 
     _ends_at = inf
+    """The deadline by ``time.monotonic()``. The first failure sets it, and later ones keep it."""
 
     def increment(self) -> Retry:
+        """Return a copy for the next attempt."""
         following = copy(self)
         following.attempts_made += 1
         # The clock starts in the copy, so the same arguments can be used again later.

@@ -353,7 +353,9 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
             nearest = get_close_matches(str(name).upper(), SETTINGS, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(sorted(SETTINGS))}."
             faults.append((f"IDEMPOTENCY has an unknown key {name!r}.", hint))
-        elif value is not None or setting.default is not None:
+        elif value is None and setting.default is None:
+            continue  # The project has spelled out the default, which the validator would refuse.
+        else:
             try:
                 values[name] = setting.read(f"IDEMPOTENCY[{name!r}]", value, may_import=may_import)
             except PolicyError as error:

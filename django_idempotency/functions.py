@@ -225,7 +225,7 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
         raise TypeError(
             f"@once cannot protect {path}, which returns before it has run. Return a list instead of yielding."
         )
-    if foreign := fields.keys() & FIELDS_OF_A_VIEW - {"mode"}:
+    if foreign := fields.keys() & (FIELDS_OF_A_VIEW - {"mode"}):
         raise PolicyError(f"@once: {', '.join(sorted(foreign))} is for the policy of a view.")
     policy = build_policy(None, {"mode": IdempotencyMode.LEASED, **fields, "outcomes": OutcomeRules()})
     if policy.mode is IdempotencyMode.PHASED:
@@ -280,16 +280,24 @@ def _register(name: str, function: Any) -> None:
         raise PolicyError(f"@once: other functions can be {path} too. Set a name, such as name='billing.invoice'.")
     module = getattr(sys.modules.get(function.__module__), "__spec__", None)
     code = getattr(unwrap(function), "__code__", None)
+    is_local = "<" in path  # as in "make.<locals>.charge" or "<lambda>"
     # In a shell, each input has a file of its own.
     file = None if function.__module__ == "__main__" else getattr(code, "co_filename", None)
-    origin = _Origin(path, file, code if "<" in path else function, module)
-    known = _functions.get(name, origin)
-    # Functions of one module can have the same path, such as handlers that are all called "_".
-    imported_again = module is None or known.module is not module
-    is_same_place = (known.path, known.file) == (origin.path, origin.file)
-    if not (is_same_place and (imported_again or known.definition is origin.definition)):
+    origin = _Origin(path, file, code if is_local else function, module)
+    known = _functions.get(name)
+    if known is not None and not _is_same_function(known, origin):
         raise PolicyError(f"@once: {path} and {known.path} are both named {name!r}. Give each its own name.")
     _functions[name] = origin
+
+
+def _is_same_function(known: _Origin, new: _Origin) -> bool:
+    if (known.path, known.file) != (new.path, new.file):
+        return False
+    may_be_imported_again = new.module is None or new.module is not known.module
+    if may_be_imported_again:
+        return True  # Each import makes new objects, so only the place can be compared.
+    # Functions of one module can have the same path, such as handlers that are all called "_".
+    return known.definition is new.definition
 
 
 def run_under_key(

@@ -105,8 +105,8 @@ def _send_with_httpx(client: Any, method: str, url: str, options: dict[str, Any]
     import httpcore
     import httpx
 
-    sends = 0
-    is_traced = False
+    sends = 0  # How often the request may have reached the system.
+    is_traced = False  # Whether the transport reports its events. Only then does 0 prove that nothing was sent.
     extensions = options.get("extensions") or {}
 
     # A transport that retries shows only its last response or error, but each attempt is traced.

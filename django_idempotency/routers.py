@@ -35,7 +35,7 @@ class KeyRouter:
         everything: list[Any] = [each._meta for each in apps.get_models(include_auto_created=True)]  # noqa: SLF001
         # A proxy or a child writes to the table of its parent.
         found |= {meta.model for meta in everything if found.intersection(meta.get_parent_list())}
-        # The table of a ManyToManyField belongs to the model with the field.
+        # The table of a ManyToManyField belongs to the model with the field, which its auto_created names.
         return frozenset(found | {meta.model for meta in everything if meta.auto_created in found})
 
     def db_for_write(self, model: type[Model], **hints: Any) -> str | None:

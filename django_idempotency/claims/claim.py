@@ -253,7 +253,10 @@ class Claim:
     # All modes share these.
 
     def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
-        """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
+        """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open.
+
+        :param phase_block: the block of the phase that has failed, if any. Only what is open inside it counts then.
+        """
 
         def is_open() -> bool:
             if phase_block:
@@ -261,6 +264,7 @@ class Claim:
             blocks = self.transactions.blocks.values()
             if blocks:
                 return any(block.has_inner() for block in blocks)
+            # The claim has no block, as between phases, so any open block may be that of a generator.
             return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
         close_generators(error, self.handled_by_caller, is_open)

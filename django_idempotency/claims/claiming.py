@@ -214,14 +214,16 @@ def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> boo
     """Return whether the record is a refusal that the request may replace, because its content has not run yet."""
     if not corrections.may_correct(record, attempt) or attempt.policy.mode is IdempotencyMode.PHASED:
         return False
-    for refused in corrections.list_refused(record):
-        try:
-            check_same_request(refused, attempt.row, request, attempt.policy.fingerprint)
-        except KeyReused:
-            continue
-        except CannotDecrypt:
-            pass  # It may have been this very content.
+    return not any(_may_be_same_request(refused, attempt, request) for refused in corrections.list_refused(record))
+
+
+def _may_be_same_request(refused: Record, attempt: Claim, request: KeyedRequest) -> bool:
+    try:
+        check_same_request(refused, attempt.row, request, attempt.policy.fingerprint)
+    except KeyReused:
         return False
+    except CannotDecrypt:
+        return True  # Without the secret of its fingerprint, no difference can be shown.
     return True
 
 

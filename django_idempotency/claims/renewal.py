@@ -103,6 +103,7 @@ class _Renewer:
         self._renewals: set[Renewal] = set()
         self._thread: threading.Thread | None = None
         self._sleeping_until = float("inf")
+        """When the thread wakes by itself. ``add`` wakes it only for a renewal that is due earlier."""
 
     def add(self, renewal: Renewal) -> None:
         with self._changed:
@@ -185,6 +186,7 @@ def _find_hanging(connection: Any, renewals: list[Renewal]) -> list[Renewal]:
 
 
 def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
+    """Renew the leases, and return the ids of the claims that their owners still have, or may have."""
     leases = [(each.id, each.owner_token, each.lease) for each in renewals]
     try:
         return store_for(connection.alias).renew(connection, leases)

@@ -378,6 +378,7 @@ class TransactionalClaim(Claim):
         raise error
 
     def _gather_facts(self, result: HandlerResult, ruling: Ruling) -> Facts:
+        """Return what ``decide`` needs. If the view has raised and its writes must not stay, undo them first."""
         self._update_health()
         # After a deadlock outside the view's own blocks, MariaDB has silently rolled back the whole transaction.
         may_have_lost_writes = self.health.had_operational_error and self.writes.has_failed_query
@@ -385,7 +386,9 @@ class TransactionalClaim(Claim):
         is_released_anyway = result.status >= 400 and ruling.decision is Decision.RELEASE
         is_raised = result.exception is not None
         is_made_up_for = is_raised and result.status < 400 and self.writes.follow_handler()
-        if is_raised and not (keeps_writes or is_made_up_for or is_released_anyway or self._has_undone_writes):
+        writes_may_stay = keeps_writes or is_made_up_for
+        needs_no_undo = is_released_anyway or self._has_undone_writes  # A release rolls everything back.
+        if is_raised and not writes_may_stay and not needs_no_undo:
             self._undo()
         return Facts(
             rule=ruling.decision,

@@ -92,5 +92,5 @@ class RequestOutcome(str, Enum):
 
 def outcome_of(error: BaseException) -> RequestOutcome | None:
     """Return the outcome of a request that ended in ``error``. None for an error of the project."""
-    declared = vars(type(error)).get("outcome")
+    declared = vars(type(error)).get("outcome")  # Not inherited: only a class that declares it counts.
     return declared if isinstance(declared, RequestOutcome) else None
