@@ -162,8 +162,9 @@ def _may_be_staff_of_tenant(request: HttpRequest) -> bool:
     # A tenant of None counts too: where users share a table, a tenant's superuser can log in at the main host.
     if not hasattr(request, "tenant") or current().ADMIN_DATABASES is not None:
         return False
-    # The public schema has accounts of its own.
-    return not (have_tenants_schemas() and getattr(request.tenant, "schema_name", None) == _name_public_schema())
+    if have_tenants_schemas():  # The public schema has accounts of its own, which are no tenant's.
+        return getattr(request.tenant, "schema_name", None) != _name_public_schema()
+    return True
 
 
 def _name_public_schema() -> str:

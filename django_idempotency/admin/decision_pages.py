@@ -81,12 +81,9 @@ class DecisionPages(KeyPages):
             return HttpResponseRedirect(self.address(database_of(request), "changelist"))
         if not decision.is_permitted(request, key):
             raise PermissionDenied
-        if request.method != "POST" and (why := _explain_closed_call(key, decision)):
+        # A POST is refused only in _carry_out, which recognizes a double click.
+        if request.method != "POST" and (why := _explain_unavailable(key, decision)):
             self.message_user(request, why, messages.ERROR)
-            return HttpResponseRedirect(self.address_of(key))
-        if request.method != "POST" and not _has_expired(key):
-            refusal = Refusal.SEALED if key.lease_expires_at is None else Refusal.ALIVE
-            self.message_user(request, explain_refusal(refusal), messages.ERROR)
             return HttpResponseRedirect(self.address_of(key))
 
         form = decision.form(request.POST or None, initial=_version_fields(key))
@@ -173,6 +170,17 @@ def _was_sent_before(request: HttpRequest, pk: str, decision: ManualDecision, fo
     done = decision.write_history(form.cleaned_data)
     # No form is shown before the lease has expired, so an older entry is that of another form.
     return count_own_entries(request, done, since=form.cleaned_data["lease_expires_at"], object_id=pk) > 0
+
+
+def _explain_unavailable(key: Any, decision: ManualDecision) -> str:
+    """Return why the form of this decision is not shown now, or ``""`` if it is."""
+    from .deferred import Refusal
+
+    if closed_call := _explain_closed_call(key, decision):
+        return closed_call
+    if _has_expired(key):
+        return ""
+    return explain_refusal(Refusal.SEALED if key.lease_expires_at is None else Refusal.ALIVE)
 
 
 def _explain_closed_call(key: Any, decision: ManualDecision) -> str:

@@ -112,8 +112,8 @@ class ResumePages(KeyPages):
                     break
         except DatabaseFailure as error:
             warning = _("The database failed (%s). Confirm again to resume the others.") % type(error).__name__
-        if not (resumed or warning):
-            # The first click of a double click has left nothing to the second, and the browser drops its message.
+        if resumed == 0 and not warning:
+            # This may be the second click of a double click. Report the first one, whose message the browser drops.
             resumed = count_own_entries(request, word_entry(reason), since=timezone.now() - _DOUBLE_CLICK)
             if not resumed:
                 self.message_user(request, _explain_nothing_to_resume(keys), messages.WARNING)

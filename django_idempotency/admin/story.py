@@ -141,12 +141,13 @@ def summarize(key: Any, repeats: Repeats) -> Summary:
     if summary.tone != "good":
         return summary
     # "Done once" and "Declined" are true of this key, but perhaps not of the payment.
-    successes = [other for other in repeats.records if may_have_run(other)]
-    if any(is_equal(key, other) for other in successes):
+    perhaps_paid = [other for other in repeats.records if may_have_run(other)]
+    if any(is_equal(key, other) for other in perhaps_paid):
         return _REPEATED
-    is_refusal = not may_have_run(key)
-    if successes:
-        return replace(summary, tone="open", tell=_CHECK_THE_OTHER) if is_refusal else _NOT_ALONE
+    if perhaps_paid and may_have_run(key):
+        return _NOT_ALONE
+    if perhaps_paid:
+        return replace(summary, tone="open", tell=_CHECK_THE_OTHER)
     if repeats.is_cut_short:
         return _UNCHECKED
     return summary

@@ -150,9 +150,12 @@ def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[Chec
 
 class TroubledKeys(NamedTuple):
     unswept: int
+    """How many keys have been stale for longer than ``unswept_after``."""
     longest_stale: timedelta
+    """How long ago the first key became stale. It means something only if there are ``unswept`` keys."""
     needs_review: int
     failing: int
+    """How many keys have failed repeatedly, without those that need review."""
 
 
 def count_troubled(alias: str, *, unswept_after: timedelta = _NO_SWEEP) -> TroubledKeys:

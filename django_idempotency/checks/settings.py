@@ -164,19 +164,24 @@ def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type
     with suppress(ImproperlyConfigured):  # Another check reports it.
         of_keys = alias_of(current().resolve(policy))
         of_rows = written_to(model)
-        # An admin that names its database may also save there by itself, without a router.
-        are_both_known = policy.using is None and None not in (of_keys, of_rows)
-        rows_follow_key = follows_key(model)  # The form would then save to the database of its key.
-        if of_keys != of_rows and (rows_follow_key or are_both_known):
-            harm = "change another row with the same id there" if rows_follow_key else "commit them separately"
-            yield build_message(
-                "E017",
-                f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "
-                f"another database, and {harm}.",
-                f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), which IDEMPOTENCY['DATABASES'] must "
-                "list, or use Django's ModelAdmin.",
-                admin,
-            )
+        if of_keys == of_rows:
+            return
+        if follows_key(model):  # The form would then save to the database of its key.
+            harm = "change another row with the same id there"
+        elif policy.using is not None:
+            return  # An admin that names its database may also save there by itself, without a router.
+        elif of_keys is None or of_rows is None:
+            return  # Only a request can tell whether the databases differ.
+        else:
+            harm = "commit them separately"
+        yield build_message(
+            "E017",
+            f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "
+            f"another database, and {harm}.",
+            f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), which IDEMPOTENCY['DATABASES'] must "
+            "list, or use Django's ModelAdmin.",
+            admin,
+        )
 
 
 def check_hidden_databases() -> Iterator[CheckMessage]:

@@ -168,7 +168,8 @@ def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
     if not protection.endpoints:
         return
     # If a queryset names the database of the keys, the view may write there by itself.
-    models = {model for model, _ in protection.models if (model, alias) not in protection.models}
+    beside_keys = {model for model, using in protection.models if using == alias}
+    models = {model for model, _using in protection.models} - beside_keys
     for model in sorted(models, key=str):
         written = written_to(model)
         if written not in (alias, None) and not follows_key(model):

@@ -76,7 +76,8 @@ def run(output: Output, options: Options) -> None:
     output.print_reports(found, lines, dry_run=dry_run)
     reports.raise_errors(found)
     has_found_keys = any(report.forgotten or report.in_flight for report in found)
-    if similar and scope not in similar and not has_found_keys:
+    is_known_scope = has_found_keys or scope in similar  # It is in there if its records have nothing left to forget.
+    if similar and not is_known_scope:
         # A similar scope is only suggested, because it may be another caller's, and a deletion cannot be undone.
         suggestions = " or ".join(map(repr, sorted(similar)))
         raise CommandError(f"No record has the scope {scope!r}. Did you mean {suggestions}?")

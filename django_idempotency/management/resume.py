@@ -78,8 +78,9 @@ def run(output: Output, options: Options) -> None:
             for number in resume_keys(keys, reason, user):
                 report.resumed += number
                 output.print_progress(f"{report.database}: {report.resumed:,} of {report.selected:,} keys")
-        if not (dry_run and report.groups):
-            waits[report.database] = count_remaining(report.database).describe_wait()
+        if dry_run and report.groups:
+            return  # The selected keys are still paused, so the waits would not be those after a real run.
+        waits[report.database] = count_remaining(report.database).describe_wait()
 
     results = reports.report_each(options, ResumeReport, resume)
     lines: list[str] = []

@@ -147,9 +147,10 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     passed_over: list[SweepReport] = []  # the databases that got no turn at all, because a signal came first
 
     def take_turn(seconds: float, report: SweepReport) -> None:
+        is_first_turn = not report.is_cut_short  # Only a database that was cut short gets a second one.
         if not stop.asked:
             _sweep_database(output, options, stop, report, seconds)
-        elif not report.is_cut_short:
+        elif is_first_turn:
             passed_over.append(report)
 
     share = sweeping.START_NO_MORE_AFTER / len(options["databases"] or current().DATABASES)

@@ -41,6 +41,8 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
 
     A sealed record no longer stores its steps, so its keys are derived again from the names in ``steps``. A record may
     be much older than its calls, so all records are read.
+
+    The caller may remove keys from ``listed`` while it iterates. Those are not yielded again.
     """
     namespace = current().DERIVED_KEY_NAMESPACE or None
     records = IdempotencyKey.objects.using(alias).order_by("id").values_list("id", "scope", "key", "response_status")
@@ -48,8 +50,10 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
     rest = records
     while steps and (chunk := list(rest[:_CHUNK])):
         for _, scope, key, status in chunk:
-            derived = (derive_key(scope, key, step, namespace=namespace) for step in steps)
-            yield from ((spellings[each], status) for each in derived if spellings.get(each) in listed)
+            for step in steps:
+                as_listed = spellings.get(derive_key(scope, key, step, namespace=namespace))
+                if as_listed is not None and as_listed in listed:
+                    yield as_listed, status
         rest = records.filter(id__gt=chunk[-1][0])
 
 

@@ -114,8 +114,10 @@ def _build_families() -> dict[str, GaugeMetricFamily]:
 
 def _sample_store(alias: str) -> Iterator[_Sample]:
     for name, value in vars(gauges(connections[alias])).items():
-        if value is not None or name == "oldest_in_flight_seconds":
-            yield name, (), value or 0
+        if value is not None:
+            yield name, (), value
+        elif name == "oldest_in_flight_seconds":  # Here None means that nothing is in flight. Elsewhere, it is unknown.
+            yield name, (), 0
 
 
 def _sample_groups(alias: str) -> Iterator[_Sample]:

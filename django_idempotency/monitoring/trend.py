@@ -30,14 +30,14 @@ def find_trend(readings: Mapping[int, int], waiting: int, *, now: float) -> Tren
     :param readings: how many keys waited, by the minute since the epoch.
     :param waiting: how many wait now.
     """
-    rate = None
-    later = waiting
+    rate = None  # keys a minute, from the oldest reading that is used so far until now
+    later = waiting  # the size of the backlog after the reading that the loop looks at
     for minute in sorted(readings, reverse=True):
         age = now - (minute + 0.5) * 60
         if not _LEAST_AGE <= age <= PERIOD.total_seconds():
             continue
         change = later - readings[minute]
-        has_turned = rate is not None and change * rate <= 0
+        has_turned = rate is not None and change * rate <= 0  # The signs differ, or the backlog stood still.
         if has_turned:
             break
         rate = (waiting - readings[minute]) / age * 60

@@ -56,8 +56,8 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
     )
     deciding_lines = _find_deciding_lines(file, layout, reader)
     origin_columns = _find_origin_columns(layout)
-    spellings: dict[str, str] = {}
-    first_lines: dict[str, int] = {}
+    spellings: dict[str, str] = {}  # every value, also of failed rows, as first written, by its lower_uuid()
+    first_lines: dict[str, int] = {}  # the line of each value's first charge; failed rows are no charges
     for line, row, kind in _read_payments(file, layout, reader, charges):
         if reader.read_payment(row) and line not in deciding_lines:
             continue  # This payment has a row for each event, and another row says how it ended.

@@ -91,8 +91,9 @@ def _choose_table(file: IO[str], wanted: str | None, recognize: Recognize) -> tu
         best = max([None, *narrow], key=count_known)
     else:
         best = max(tables, key=rank)
-    if error and not count_known(best) and _width(tables[best]) == 1:
-        raise error
+    has_found_structure = count_known(best) > 0 or _width(tables[best]) > 1
+    if error and not has_found_structure:
+        raise error  # The separator that failed was probably the right one. Broken CSV must not pass for a plain list.
     return best, tables[best], known
 
 

@@ -35,10 +35,12 @@ class Findings:
 
     @property
     def total(self) -> int:
+        """How many things were compared: each value once, and each charge without a value."""
         return len(self.charges.values) + len(self.charges.lines_without_value)
 
     @property
     def count(self) -> int:
+        """How many of ``total`` are findings. A value that is both unaccounted for and repeated counts once."""
         only_repeated = sum(value not in self.causes for value in self.charges.repeated)
         return len(self.causes) + only_repeated + len(self.charges.lines_without_value)
 
