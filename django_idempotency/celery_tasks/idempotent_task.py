@@ -119,8 +119,8 @@ class IdempotentTask(HookedTask):
         # Task.__call__ is otherwise skipped, because it would push another request on top of the worker's.
         classes = type(self).__mro__
         behind = classes[classes.index(IdempotentTask) + 1 :]
-        is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
-        run = super().__call__ if is_prepared else self.run
+        has_later_call = any("__call__" in vars(each) for each in behind if each is not Task)
+        run = super().__call__ if has_later_call else self.run
         # Copies: Celery sends the arguments again with a retry, and the function may change them.
         return self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
 
@@ -165,8 +165,11 @@ class IdempotentTask(HookedTask):
         return result_of(result)
 
     def _may_wait(self, error: IdempotencyError) -> bool:
-        """:raises MaxRetriesExceededError: the task has lost its lease too often."""
-        runs: int = self.request.get(CUT_OFF, 0) + 1
+        """Return whether ``error`` allows a retry. ``decide_retry`` may still find that the time is up.
+
+        :raises MaxRetriesExceededError: the task has lost its lease too often.
+        """
+        runs: int = self.request.get(CUT_OFF, 0) + 1  # The earlier runs that were cut off, and this one.
         if isinstance(error, SilentTooLong):
             return runs < MOST_CUT_OFF_RUNS and (self.max_retries is None or runs <= self.max_retries)
         if isinstance(error, LeaseLost) and runs >= MOST_CUT_OFF_RUNS:
@@ -232,8 +235,7 @@ class IdempotentTask(HookedTask):
             longest_pause=self._find_longest_pause(),
             has_max_retries=options.get("max_retries", self.max_retries) is not None,
         )
-        new_arguments = (*args[:2], options.get("args"), options.get("kwargs"))
-        if any(each is not None for each in new_arguments):
+        if _gives_arguments(args, options):
             setattr(self.request, OTHER_CALL, True)
         headers = self._collect_headers(options.pop("headers", None) or {})
         if type(exc) is not InProgress:  # Unless it only waits for the key, a copy now counts as the task itself.
@@ -249,9 +251,9 @@ class IdempotentTask(HookedTask):
             options["forced_options"]["countdown"] = retry.pause  # The backoff of a base class must not replace it.
         try:
             unraised = super().retry(*args, exc=exc, headers=retry.headers, **options)
-        except Retry as sent:
+        except Retry as raised:
             if not self.request.called_directly:
-                self._note_retry(sent)
+                self._note_retry(raised)
             raise
         except Reject as error:
             raise _reject(error.reason) from error
@@ -259,6 +261,7 @@ class IdempotentTask(HookedTask):
         return unraised
 
     def _note_retry(self, retry: Retry) -> None:
+        """Set ``SENT``. If the retry repeats this call, also keep the open claims from recording a result."""
         setattr(self.request, SENT, retry)
         if not self._repeats_call(retry):
             return
@@ -314,6 +317,12 @@ class IdempotentTask(HookedTask):
         if isinstance(pause, int | float) and pause > 0:  # Celery itself refuses a text.
             return float(pause)
         return 1.0
+
+
+def _gives_arguments(args: tuple[Any, ...], options: dict[str, Any]) -> bool:
+    """Return whether a call of ``retry(args, kwargs, ...)`` gives either of these two, by position or by name."""
+    given = (*args[:2], options.get("args"), options.get("kwargs"))
+    return any(each is not None for each in given)
 
 
 def _is_in_transaction() -> bool:

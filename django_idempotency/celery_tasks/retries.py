@@ -14,18 +14,23 @@ PAUSED = "idempotency_paused"
 """The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
 
 CUT_OFF = "idempotency_cut_off"
-"""The header with the number of runs that a limit of this package has cut off."""
+"""The header with the number of runs that a limit of this package has cut off. It is only counted here:
+``IdempotentTask._may_wait`` reads it, and fails the task after too many."""
 
 COUNTERS = (WAITED, PAUSED, CUT_OFF)
 
 
 class Limits(NamedTuple):
-    """Times are in seconds."""
+    """What bounds the retries of one task. Times are in seconds."""
 
     give_up_after: float
+    """The task gives up when ``WAITED`` or ``PAUSED`` is above this. Each is compared alone, never their sum."""
     lease: float
+    """For a key in use, the task waits at least so long, even if ``give_up_after`` is shorter."""
     longest_pause: float
+    """The pauses of a wait for the key grow up to this. An error may still ask for a longer one."""
     has_max_retries: bool
+    """If true, Celery's count ends the retries for the task's own errors, and ``PAUSED`` is not kept."""
 
 
 class NextRetry(NamedTuple):
@@ -44,6 +49,7 @@ def decide_retry(headers: Mapping[str, Any], error: Exception | None, pause: flo
 
 
 def _wait_for_key(headers: dict[str, Any], error: IdempotencyError, pause: float, limits: Limits) -> NextRetry | None:
+    """Decide after a refusal of this package, as when the key is in use or the database is down."""
     waited = headers.get(WAITED, 0.0)
     # The lease of a killed worker may still run.
     is_awaiting_lease = isinstance(error, InProgress) and waited < limits.lease
@@ -59,6 +65,7 @@ def _wait_for_key(headers: dict[str, Any], error: IdempotencyError, pause: float
 
 
 def _retry_own_error(headers: dict[str, Any], pause: float, limits: Limits) -> NextRetry | None:
+    """Decide on a retry that the task asks for itself, by ``retry()`` or ``autoretry_for``."""
     headers.pop(WAITED, None)  # The function has run, so that wait is over.
     paused = headers.pop(PAUSED, 0.0)
     if limits.has_max_retries:  # Celery counts them.

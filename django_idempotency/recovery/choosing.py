@@ -46,13 +46,17 @@ class SystemState:
     """How much more time than others it has used in the sweep that this one continues."""
     place: float = OLDEST
     busy_until: float = 0.0
+    """The ``time.monotonic()`` before which the system is not chosen."""
     helpers_started: int = 0
+    """The sweep counts them here. It does not learn when one ends, so this never falls."""
     _failures: int = 0
     _was_busy: bool = False
     _answers_since_busy: int = 0
     _longest_wait: float = 1.0
+    """The most seconds of a Retry-After that hold for the whole system."""
 
     def note(self, reply: SystemReply, *, retry_after: float, began: float, now: float) -> None:
+        """Learn from one claim: how long it took, where to take the next, and how long to leave the system alone."""
         self.seconds_used += now - began
         if reply is SystemReply.ANSWERED:
             self._answers_since_busy += 1

@@ -85,7 +85,12 @@ def sweep_in_task(task: Task, alias: str, *, limit: int | None, seconds: float, 
 
 def _sweep_with_helpers(task: Task, alias: str, seconds: float, time_limit: TimeLimit) -> Counter[str]:
     sweep = Sweep(
-        alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task), time_limit.is_stopping, time_limit
+        alias,
+        seconds,
+        concurrency=_find_concurrency(task, alias),
+        start_helper=partial(_start_helper, task),
+        should_stop=time_limit.is_stopping,
+        time_limit=time_limit,
     )
     sweep.seconds_ahead = json.loads(_read_header(task, _AHEAD_HEADER) or "{}")
     has_claims = backlog.find_due_systems(alias) or backlog.find_paused_systems(alias)
@@ -121,8 +126,9 @@ def _start_helper(task: Task, assignment: Assignment) -> bool:
 
 
 def _help(task: Task, alias: str, header: dict[str, Any], time_limit: TimeLimit) -> Counter[str]:
+    """Work as the helper that ``_start_helper`` has asked for, and count the outcomes. Without its slot, do nothing."""
     sweeping.reset_connections()
-    # The slot gets a new token, so that a repeated message finds it gone.
+    # Release the slot here and take it again below, under a new token. A repeated message then finds its token gone.
     if not Slot(alias, header["slot"], UUID(header["token"])).release():
         return Counter()
     if _find_concurrency(task, alias) == 1:  # This worker has another kind of pool than the sender.

@@ -24,8 +24,10 @@ def probe(alias: str, system: str) -> None:
     waiting = _choose_waiting(paused)
     if not waiting:
         return
-    if len(paused) == _MANY or _find_idle_time(waiting[0]) >= _PROBE_FEW_AFTER:
-        backlog.end_pauses_of(alias, [waiting[0].id])
+    longest_untried = waiting[0]
+    suggests_outage = len(paused) == _MANY  # The sample is never larger.
+    if suggests_outage or _find_idle_time(longest_untried) >= _PROBE_FEW_AFTER:
+        backlog.end_pauses_of(alias, [longest_untried.id])
 
 
 def end_some(alias: str, system: str) -> None:

@@ -112,12 +112,14 @@ class Sweep:
 
     alias: str
     seconds: float = inf
+    """If work is left after this time, or ``time_limit`` allows no further claim, ``is_out_of_time`` is set."""
     concurrency: int = 1
     start_helper: Callable[[Assignment], bool] = field(default=lambda _: False)
     """Returns False if it cannot start another one."""
     should_stop: Callable[[], bool] = field(default=lambda: False)
     time_limit: TimeLimit = field(default_factory=TimeLimit)
     seconds_ahead: dict[str, float] = field(default_factory=dict)
+    """What ``find_seconds_ahead`` has returned for the sweep that this one continues."""
 
     def __post_init__(self) -> None:
         self.tasks: Counter[str] = Counter()
@@ -196,6 +198,7 @@ class Sweep:
         return [system for system in due if system.seconds_used < fair_share / 2 and system.busy_until <= now]
 
     def _settle_one(self, system: SystemState) -> SweptClaim | None:
+        """Settle the next claim of the system. Return None if it has none due, or the time limit allows none."""
         claims = self._claims_of(system.name)
         if not self.time_limit.allows_claim(claims.longest_timeout):
             self.is_out_of_time = True
@@ -244,6 +247,7 @@ def help_with(assignment: Assignment, time_limit: TimeLimit | None = None) -> It
 
 
 def _settle_next(claims: DueClaims, place: float, time_limit: TimeLimit) -> SweptClaim | None:
+    """Take a claim and return its result, or None if none is due. BUSY for an urgent one becomes INCONCLUSIVE."""
     swept = sweep_next(claims.alias, partial(claims.take, place=place), time_limit)
     reset_connections()
     if swept is None:
@@ -251,8 +255,9 @@ def _settle_next(claims: DueClaims, place: float, time_limit: TimeLimit) -> Swep
     time_limit.has_worked = True
     # An urgent claim may be turned away again for a reason of its own, such as the limit of one account. So the next
     # one comes from the ordinary backlog, and shows whether the whole system is busy.
-    claims.skips_urgent = claims.was_urgent and swept.reply is SystemReply.BUSY
-    if claims.skips_urgent:
+    is_urgent_turned_away = claims.was_urgent and swept.reply is SystemReply.BUSY
+    claims.skips_urgent = is_urgent_turned_away
+    if is_urgent_turned_away:
         return replace(swept, reply=SystemReply.INCONCLUSIVE, retry_after=0.0)
     if swept.was_swept_before and swept.reply is SystemReply.ANSWERED:
         pauses.end_some(claims.alias, claims.system)

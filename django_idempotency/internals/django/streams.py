@@ -66,7 +66,8 @@ class _UnreadBody:
     def file(self) -> Any:
         """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
         file = self._open_file() if self.beginning is None else self.beginning
-        before, self._request._stream = self._request._stream, self.source
+        before = self._request._stream
+        self._request._stream = self.source  # The copy calls request.read(), which must not come back to this object.
         was_started = getattr(self._request, "_read_started", False)
         try:
             self._copy_to(file)
@@ -175,13 +176,7 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
     if isinstance(stream, _UnreadBody):
         stream = stream.file  # Nobody has read the body yet. This reads it into a file.
     elif not isinstance(stream, _FILES) and isinstance(request.META.get("wsgi.input"), _KEPT):
-        # The body is kept, but a permission may have read it through a wrapper, such as a GzipFile, which cannot be
-        # rewound. Read the kept bytes behind the wrapper, and leave their position as it is.
-        sent = request.META["wsgi.input"]
-        place = sent.tell()
-        found = read(sent)
-        sent.seek(place)
-        return found
+        return _peek_behind_wrapper(request.META["wsgi.input"], read)
     elif ends_early(request, stream):  # Django may have parsed the form, as its protection against CSRF does.
         raise UnreadablePostError(BROKEN_OFF)
     elif not isinstance(stream, _FILES):  # The server's stream was read before the body could be kept.
@@ -189,6 +184,17 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
     found = read(stream)
     stream.seek(0)
     request._read_started = is_parsed
+    return found
+
+
+def _peek_behind_wrapper(kept: Any, read: Callable[[Any], _T]) -> _T:
+    """Call ``read`` with the kept body, and leave the position in it as it is.
+
+    A permission may have read it through a wrapper, such as a GzipFile, which cannot be rewound.
+    """
+    place = kept.tell()
+    found = read(kept)
+    kept.seek(place)
     return found
 
 
