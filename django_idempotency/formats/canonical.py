@@ -42,7 +42,9 @@ def _decimal(lexeme: str) -> _Number:
     if len(exponent.lstrip("+-0")) > 18:
         return _Number(lexeme.lower())
     significant = digits.rstrip("0")
-    return _Number(f"{sign}{significant}e{int(exponent or 0) + len(digits) - len(significant) - len(fraction)}")
+    trailing_zeros = len(digits) - len(significant)
+    power = int(exponent or 0) + trailing_zeros - len(fraction)
+    return _Number(f"{sign}{significant}e{power}")
 
 
 def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:

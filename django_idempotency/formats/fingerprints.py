@@ -107,8 +107,7 @@ def _read_upload(data: Any, files: Any, rules: FingerprintRules) -> list[Any]:
     uploads = {id(upload) for _, upload in _pairs(files)}  # The REST framework has them in its data too.
     fields = []
     for name, value in _pairs(data):
-        parts = value if isinstance(value, list) and value else [value]
-        if all(id(part) in uploads for part in parts):
+        if _is_only_uploads(value, uploads):
             continue
         text = value if isinstance(value, str) else f"\0{json.dumps(_plain(value), sort_keys=True)}"
         fields.append((name, text))
@@ -117,6 +116,13 @@ def _read_upload(data: Any, files: Any, rules: FingerprintRules) -> list[Any]:
         for name, file in _pairs(files)
     ]
     return ["multipart", _compared(fields, rules), _compared(described, rules)]
+
+
+def _is_only_uploads(value: Any, upload_ids: set[int]) -> bool:
+    """Return whether a value is an upload, or a list of nothing else. An empty list is an ordinary field."""
+    if isinstance(value, list) and value:
+        return all(id(part) in upload_ids for part in value)
+    return id(value) in upload_ids
 
 
 def _pairs(data: Any) -> list[tuple[str, Any]]:

@@ -40,9 +40,11 @@ def rename_principals(keys: Any) -> None:
     for old, new in new_names.items():
         for pk, scope, key in keys.filter(scope__startswith=f"{old}:").values_list("id", "scope", "key"):
             renamed = new + scope.removeprefix(old)
-            # SQLite ignores the case of a prefix. One user may have sent a key under both names.
-            if scope.startswith(old) and not keys.filter(pk=record_id(renamed, key)).exists():
-                keys.filter(pk=pk).update(id=record_id(renamed, key), scope=renamed)
+            if not scope.startswith(old):
+                continue  # The filter ignores the case on SQLite.
+            new_id = record_id(renamed, key)
+            if not keys.filter(pk=new_id).exists():  # One user may have sent a key under both names.
+                keys.filter(pk=pk).update(id=new_id, scope=renamed)
 
 
 def _may_have_changed(kind: str) -> bool:

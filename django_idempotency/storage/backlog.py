@@ -90,7 +90,7 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
     """
     store = store_for(alias)
     now = store.now()
-    since = 0.0  # Claims that became due before this time are skipped, in the first round only.
+    since = 0.0  # Claims that became due before this time are skipped.
     if place:
         first = _find_due(alias, system, now, limit=1)
         last = _find_due(alias, system, now, limit=1, reverse=True)
@@ -103,9 +103,10 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
             record = store.take_if_stale(claim.id, owner_token, lease=lease, stale_after=claim.stale_after)
             if record is not None:
                 return record
-        if len(claims) < limit and not since:
-            break
-        since = 0.0
+        if since:
+            since = 0.0  # The next round also reads the claims that this one has skipped.
+        elif len(claims) < limit:
+            break  # All due claims have been tried.
     return None
 
 

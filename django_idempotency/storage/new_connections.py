@@ -142,6 +142,7 @@ class NewConnectionStore(PostgresStore):
         # True once a claim has shown that there is no pooler, which would give a new connection an old server process.
         self._is_direct = False
         self._has_other_isolation = False  # A claim was not in READ COMMITTED, which the plain statements need.
+        # Both by the driver's connection. The count includes the claim under way: _claim() raises it before _is_new().
         self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
         self._has_called_function: WeakSet[Any] = WeakSet()
 

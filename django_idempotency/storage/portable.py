@@ -138,12 +138,14 @@ class PortableStore:
         if claim.mode is not IdempotencyMode.PHASED:
             seen = seen.filter(steps__isnull=True)
         request = {"fingerprint": claim.fingerprint, "fingerprint_scheme": claim.fingerprint_scheme}
+        if record.progress:
+            request = {}  # An operation that has begun stays that of its first request.
         taken = seen.update(
             owner_token=claim.owner_token,
             mode=claim.mode.value,
             attempts=_one_more("attempts"),
             lease_expires_at=now + timedelta(seconds=claim.lease),
-            **({} if record.progress else request),
+            **request,
         )
         return taken == 1
 

@@ -401,7 +401,7 @@ def _seal_and_commit_statement(retention: float, lease: float) -> str:
 
 
 def _executed(cursor: Any, statement: str, arguments: tuple[Any, ...]) -> bool:
-    """Return ``False`` if others are changing the claim, ``True`` otherwise.
+    """Execute a statement. Return ``True`` if it has run, ``False`` if each try met a serialization failure.
 
     A serialization failure means that the claim has just been sealed. Under SERIALIZABLE, any other claim can cause one
     too. So a statement that is a transaction of its own is sent again, and then finds what is true now.

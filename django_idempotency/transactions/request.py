@@ -91,7 +91,8 @@ class RequestTransactions:
         :param last: the alias to commit after all others. If its record is committed, then so is everything else.
         :raises BrokenTransaction: nothing is committed on ``last``.
         """
-        for alias in sorted(self.blocks, key=lambda alias: alias != last)[::-1]:
+        last_to_first = sorted(self.blocks, key=lambda alias: alias != last)  # ``last``, then the rest as opened
+        for alias in last_to_first[::-1]:
             block = self.blocks[alias]
             block.release_savepoints()
             if alias == last:

@@ -69,8 +69,11 @@ class Update(NamedTuple):
         assignments = self.sql.partition(" WHERE ")[0]
         before, is_assigned, _ = assignments.partition(f" {quoted_column} = %s")
         is_of_table = self.sql.startswith(f"UPDATE {quoted_table} ")
-        if is_assigned and is_of_table and pk in self.params[assignments.count("%s") :]:
-            yield self.params[before.count("%s")]
+        if is_assigned and is_of_table:
+            params_of_where = self.params[assignments.count("%s") :]
+            position_of_value = before.count("%s")
+            if pk in params_of_where:
+                yield self.params[position_of_value]
 
 
 def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:

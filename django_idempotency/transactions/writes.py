@@ -81,10 +81,13 @@ class _Log:
         for statement in parts:
             if savepoint := statements.read_savepoint(statement):
                 self._follow(savepoint)
-            elif not (self.changes.effect_table and by_handler):
-                has_no_row = rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement)
-                if not has_no_row:
-                    self._note(statement, by_handler)
+                continue
+            if by_handler and self.changes.effect_table:
+                continue  # One effect of the handler is enough to know.
+            # Of several statements, the driver counts the rows of only one.
+            if rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement):
+                continue  # It has changed no row.
+            self._note(statement, by_handler)
 
     def _follow(self, savepoint: statements.Savepoint) -> None:
         if savepoint.is_rollback:

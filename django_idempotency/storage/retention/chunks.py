@@ -47,7 +47,9 @@ def split(connection: BaseDatabaseWrapper) -> list[Keys]:
     """
     if store_for(connection.alias).partitioned:
         return [chunk for partition, size in _partitions(connection) for chunk in _split(partition, size)]
-    sealed, chunks, rest = _sealed(connection), [], Q()
+    sealed = _sealed(connection)
+    chunks = []
+    rest = Q()  # Selects the ids that are in no chunk yet.
     # By the only index, so that no statement reads the rows of other chunks.
     ids = IdempotencyKey.objects.using(connection.alias).order_by("id").values_list("id", flat=True)
     while last := ids.filter(rest)[_ROWS - 1 : _ROWS].first():

@@ -65,8 +65,9 @@ def find_missing(existing: Sequence[Interval], now: datetime, max_retention: tim
     """
     length = interval_length(max_retention)
     cursor = _round_down(now, length)
-    end = _round_down(horizon(now, max_retention) + length - timedelta(microseconds=1), length)
+    end = _round_up(horizon(now, max_retention), length)
     missing = []
+    # Fill the gap before each partition. The empty interval at the end stands for one, so the last gap is filled too.
     for taken in [*sorted(existing), Interval(end, end)]:
         while cursor < min(taken.lower, end):
             upper = min(_round_down(cursor, length) + length, taken.lower)
@@ -88,3 +89,7 @@ def reach_of(existing: Sequence[Interval], now: datetime) -> datetime:
 
 def _round_down(moment: datetime, length: timedelta) -> datetime:
     return _EPOCH + ((moment - _EPOCH) // length) * length
+
+
+def _round_up(moment: datetime, length: timedelta) -> datetime:
+    return _round_down(moment + length - timedelta(microseconds=1), length)

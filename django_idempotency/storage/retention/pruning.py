@@ -232,8 +232,11 @@ def _prune_rows(alias: str, dry_run: bool, progress: ShowProgress) -> Iterator[P
     now = min(utc(store_for(alias).now()), datetime.now(timezone.utc))
     before = as_kept(now - MARGIN)
     expired = IdempotencyKey.objects.using(alias).filter(state=State.SEALED.value, expires_at__lte=before)
-    outcome = PruneOutcome.DUE if dry_run else PruneOutcome.DELETED
-    if rows := expired.count() if dry_run else _delete(alias, expired, progress):
+    if dry_run:
+        outcome, rows = PruneOutcome.DUE, expired.count()
+    else:
+        outcome, rows = PruneOutcome.DELETED, _delete(alias, expired, progress)
+    if rows:
         yield PruneResult("idempotency_key", outcome, rows=rows)
 
 

@@ -77,6 +77,7 @@ def plan_actions(partitions: Iterable[Partition], now: datetime) -> list[Planned
     A gap, or an older partition that has to stay, does not protect a newer one.
     """
     planned = [PlannedAction(partition, *_judge(partition, now)) for partition in sorted(partitions, key=_order)]
+    # Only a DEFAULT partition or a pending one needs review, and either keeps all others from being detached.
     blocking = next((each.partition for each in planned if each.action is PartitionAction.REVIEW), None)
     return [_postpone(each, blocking) if blocking else each for each in planned]
 
