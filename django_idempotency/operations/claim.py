@@ -108,13 +108,20 @@ class PhasedClaim(Claim):
     """Where the last error was raised, until the next step begins."""
 
     _unconfirmed: LoggableError | None = None
-    """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
+    """The last COMMIT, if it is unknown whether it succeeded, or reached the standby. No other step may follow it.
+
+    A step sets this just before its COMMIT. So if it is None when a step fails, that step has not committed.
+    """
 
     _has_run = False
     """Whether this attempt has reached the operation."""
 
     _has_lost_connection = False
+    """Whether Django has closed or replaced the connection during a step. See ``require_same_connection``."""
+
     _stale_after = 0.0
+    """The operation's ``stale_after``, in seconds."""
+
     _is_durable = True
     """False inside a ``TestCase``, where the transaction of a phase is only a savepoint."""
 
@@ -161,8 +168,9 @@ class PhasedClaim(Claim):
             raise Held  # An operator may be doing by hand what this request would do again.
         wait = wait_for_sweeper(definition, record)
         if (call := record.progress.awaited_call) is not None:
-            is_known = call.system in definition.systems
-            wait = max(wait, wait_before_retry(definition, call, now=self.store.now())) if is_known else inf
+            if call.system not in definition.systems:
+                raise Held
+            wait = max(wait, wait_before_retry(definition, call, now=self.store.now()))
         if wait == inf:
             raise Held
         left = wait + (record.lease_left or 0.0)
@@ -285,7 +293,11 @@ class PhasedClaim(Claim):
 
     @contextmanager
     def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
-        """Begin and end the transaction of a step. After an error, the record decides whether the step has failed."""
+        """Begin and end the transaction of a step.
+
+        An error before the COMMIT rolls the step back, and is raised. From the COMMIT on, the record decides: if
+        ``is_recorded`` finds the step in it, an ``Exception`` is only logged, and the operation goes on.
+        """
         connection = connections[self.store.alias]
         if is_autocommit_off(connection):
             raise MisusedOperation(
@@ -601,7 +613,7 @@ class PhasedClaim(Claim):
         return definition.time_for_sweeper.total_seconds() if is_retry_useless else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
-        """Release the key, or return the record if an operation has begun under it.
+        """Release the key and return None, or return the record if an operation has begun under it.
 
         Only the database knows: the COMMIT of the first phase may have succeeded although its confirmation was lost.
         """

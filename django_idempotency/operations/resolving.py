@@ -55,9 +55,10 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     if isinstance(found, Happened):
         claim.record_call(_with_answer(call, found), progress)
         return False
-    next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=found is not None)
-    if found is not None:
-        _settle_pending(claim, record, call, found, next_step)
+    why_pending = found  # None if the resolver has found nothing, or there is none.
+    next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=why_pending is not None)
+    if why_pending is not None:
+        _settle_pending(claim, record, call, why_pending, next_step)
     elif next_step is NextStep.REVIEW:
         raise refuse_resend(call, options)
     return next_step is NextStep.REVERSE

@@ -111,7 +111,8 @@ class Op:
         _check_name(name, "patch")
         if name not in self._patches:
             has_later_steps = any(step.name not in self._begun for step in self._progress.steps)
-            self._patches[name] = name in self._progress.patches or not (has_later_steps or self._compensating)
+            is_first_pass = not has_later_steps and not self._compensating
+            self._patches[name] = name in self._progress.patches or is_first_pass
         return self._patches[name]
 
     def derived_key(self, step: str) -> str:

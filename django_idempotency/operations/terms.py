@@ -34,10 +34,15 @@ def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
     for name in _TERMS:
         if getattr(view, name) == getattr(usual, name):
             adopted[name] = getattr(operation, name)
+    # If both have a value of their own, the longer retention and the smaller size win.
+    view_sets_retention = view.retention != usual.retention
+    operation_sets_retention = operation.retention != usual.retention
     # With refuse_late, the view would take a retry for timely whose record is gone, and run it again.
-    if operation.retention != usual.retention and (view.refuse_late or "retention" not in adopted):
+    if operation_sets_retention and (view_sets_retention or view.refuse_late):
         adopted["retention"] = max(view.retention, operation.retention)
-    if usual.max_response_bytes not in (view.max_response_bytes, operation.max_response_bytes):
+    view_sets_size = view.max_response_bytes != usual.max_response_bytes
+    operation_sets_size = operation.max_response_bytes != usual.max_response_bytes
+    if view_sets_size and operation_sets_size:
         adopted["max_response_bytes"] = min(view.max_response_bytes, operation.max_response_bytes)
     return replace(view, **adopted)
 

@@ -188,5 +188,6 @@ class HeldTasks:
         return {hook for _, hook, _ in db.hooks_of(self._connection) if isinstance(hook, HeldTask)}
 
     def _find_dropped_survivors(self) -> list[HeldTask]:
+        """Return the unsent tasks that must survive a rollback, and are no longer among the hooks of ``on_commit``."""
         waiting = self._find_waiting()
         return [task for task in self._tasks if task.survives_rollback and not task.has_left and task not in waiting]

@@ -81,6 +81,7 @@ def _is_in_transaction(claim: Claim) -> bool:
 
 
 def _must_wait(claims: list[Claim]) -> bool:
+    """Return whether one of the transactions may have uncommitted writes, or cannot commit."""
     for claim in claims:
         connection = claim.connection
         if connections[connection.alias] is not connection:
@@ -103,7 +104,10 @@ def _is_in_except_block(claim: Claim) -> bool:
 
 
 def _find_held_tasks(claims: list[Claim]) -> HeldTasks:
-    """A function under ``@once`` may have joined the transaction of a view, which then commits its tasks."""
+    """Return the held tasks of the outermost claim on the connection of the innermost one, ``claims[0]``.
+
+    A function under ``@once`` may have joined the transaction of a view, which then commits its tasks.
+    """
     owner = [claim for claim in claims if claim.connection is claims[0].connection][-1]
     held = held_work.get(owner.transactions)
     if not isinstance(held, HeldTasks):

@@ -34,7 +34,7 @@ def digest_locked_row(instance: Model, version_field: Field[Any, Any], alias: st
 def digest_shown_row(
     instance: Model, version_field: Field[Any, Any], as_loaded: Mapping[str, str], updates: OwnUpdates
 ) -> str:
-    """Return the digest of the row, unless it holds something that the instance does not show.
+    """Return the digest of the row, or ``OF_NO_ROW`` if it holds something that the instance does not show.
 
     A webhook may have changed the row since it was loaded, and the tag must not vouch for what its client has not seen.
 
@@ -49,17 +49,24 @@ def digest_shown_row(
     if stored is None:
         return OF_NO_ROW
     for field in _find_loaded_fields(instance):
-        value = getattr(stored, field.attname)
-        if field == version_field or repr(value) == as_loaded.get(field.attname):
+        in_row = getattr(stored, field.attname)
+        if field == version_field:
             continue
-        if not _differs(field, getattr(instance, field.attname), value):
+        is_as_loaded = repr(in_row) == as_loaded.get(field.attname)
+        if is_as_loaded:
             continue
-        as_parameter = field.get_db_prep_save(value, connections[alias])
-        sent = updates.find_values(instance, field, alias)
-        if all(each != as_parameter and _differs(field, each, value) for each in sent):
+        is_unseen = _differs(field, getattr(instance, field.attname), in_row)
+        if is_unseen and not _is_own_update(updates, instance, field, in_row, alias):
             logger.info("An ETag is sent stale, because the row has another value of %s than its instance.", field)
             return OF_NO_ROW
     return _digest([getattr(stored, name) for name in columns])
+
+
+def _is_own_update(updates: OwnUpdates, instance: Model, field: Field[Any, Any], in_row: object, alias: str) -> bool:
+    """Return whether an UPDATE of this request has given the column the value ``in_row``."""
+    as_parameter = field.get_db_prep_save(in_row, connections[alias])  # the form in which an UPDATE sends it
+    sent = updates.find_values(instance, field, alias)
+    return any(each == as_parameter or not _differs(field, each, in_row) for each in sent)
 
 
 def describe_values(instance: Model) -> dict[str, str]:
@@ -72,11 +79,12 @@ def _find_loaded_fields(instance: Model) -> list[Field[Any, Any]]:
 
 
 def _find_stored_fields(instance: Model) -> list[Field[Any, Any]]:
-    """A generated field follows from the others, and from the version, which may still rise."""
+    """Return the fields with a column, except generated ones: they may follow the version, which may still rise."""
     return [field for field in instance._meta.concrete_fields if not field.generated]
 
 
 def _differs(field: Field[Any, Any], shown: object, stored: object) -> bool:
+    """Return whether ``shown``, once saved, would differ from ``stored``. An expression is taken to be equal."""
     if hasattr(shown, "resolve_expression") or repr(shown) == repr(stored):  # NaN is not equal to itself.
         return False
     if stored is not None and type(stored).__eq__ is object.__eq__:
@@ -103,7 +111,10 @@ def _select_row(instance: Model, alias: str) -> QuerySet[Model]:
 
 
 def _select_columns(instance: Model, version_field: Field[Any, Any]) -> dict[str, ExpressionWrapper[Any]]:
-    """The plain ``Field`` converts nothing. The object of a custom field may have another text in each process."""
+    """Return the annotations that read what is digested: each stored column but the version, as the driver gives it.
+
+    The plain ``Field()`` keeps a custom field from making its own object, whose ``repr`` may differ in each process.
+    """
     fields = [field for field in _find_stored_fields(instance) if field != version_field]
     return {f"idempotency_raw_{field.attname}": ExpressionWrapper(F(field.attname), Field()) for field in fields}
 

@@ -67,7 +67,11 @@ class WatchedRow:
         self._spent.add(version)
 
     def find_outdated_version(self, *, even_unchanged: bool = True) -> int | None:
-        """Return the version of the row if it has to rise."""
+        """Return the version of the row if it has to rise, and otherwise None.
+
+        It has to if the columns have changed since this version was first read, or, with ``even_unchanged``, if it
+        was given to ``spend``.
+        """
         if not self._contents and not self._spent:
             return None
         version, content = self.read()

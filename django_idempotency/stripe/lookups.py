@@ -40,6 +40,7 @@ class Lookup:
     options: Mapping[str, Any]
     params: Mapping[str, Any]
     has_read_all: bool = True
+    """False once ``find`` has cut a list off at ``_MOST_LISTED``. The object may then exist although none is found."""
 
     def find(self) -> dict[str, Any] | None:
         try:
