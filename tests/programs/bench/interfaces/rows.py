@@ -1,0 +1,33 @@
+"""A row of the benchmark compares one interface with a peer or a floor, at three sizes of its input."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+SCALES = (1, 10, 100)
+
+Probe = Callable[[], float]
+"""Does the work once, and returns what that has cost."""
+
+
+@dataclass(frozen=True)
+class Row:
+    """:param prepare: gets one of ``SCALES``, and returns our probe and the reference's for an input of that scale."""
+
+    input: str
+    reference: str
+    prepare: Callable[[int], tuple[Probe, Probe]]
+    unit: str = "ms"
+
+
+def processor_time(work: Callable[[], object]) -> Probe:
+    """Return a probe of the milliseconds for which this process computes, which other processes hardly change."""
+
+    def probe() -> float:
+        began = time.process_time()
+        work()
+        return (time.process_time() - began) * 1000
+
+    return probe
