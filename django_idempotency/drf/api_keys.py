@@ -29,14 +29,17 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
     names: list[str] = []
 
     def is_met_by_key(permission: Any) -> bool:
-        if checks_api_key(type(permission)) and permission.has_permission(request, view):
+        """Return whether the permission needs no more than the request's API keys. Add its key to ``names``."""
+        if not checks_api_key(type(permission)):
+            return type(permission) is AllowAny
+        if permission.has_permission(request, view):
             name = by_credential(SimpleNamespace(auth=permission.get_key(request)))
             if name and name not in names:
                 names.append(name)
             return name is not None
-        if checks_api_key(type(permission)) and names:
+        if names:  # The first entry names the caller, so it must be a real key.
             names.append("none")  # A request without an optional key differs from one that has it.
-        return type(permission) is AllowAny
+        return False
 
     is_enough = all(evaluate_permission(each, is_met_by_key) for each in view.get_permissions())
     return names if is_enough else []

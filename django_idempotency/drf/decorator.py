@@ -20,6 +20,11 @@ from .policies import Mark, require_mark_applied
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 _METHOD_DECORATOR_MARK = Mark(IdempotencyPolicy())
+"""The mark of every ``method_decorator(idempotent)``, which calls ``idempotent`` anew for each request.
+
+The mixin applies the mark that the method got when its class was defined. Marks are compared by identity, so with a new
+one for each request, the handler would refuse to run. ``idempotent(...)`` needs no shared mark: it makes its own once.
+"""
 
 
 @overload
@@ -44,8 +49,8 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     if target is not None and not isinstance(target, IdempotencyPolicy):
         # method_decorator passes a dummy function when the class is defined, and a new partial on each call.
         inner = unwrap(target, stop=lambda layer: isinstance(layer, partial))
-        is_method = isinstance(inner, partial) or is_dummy(inner)
-        if is_method and not fields:
+        is_from_method_decorator = isinstance(inner, partial) or is_dummy(inner)
+        if is_from_method_decorator and not fields:
             return _mark(target, _METHOD_DECORATOR_MARK)
         return _mark(target, Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))

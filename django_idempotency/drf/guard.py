@@ -63,7 +63,10 @@ class Guard(ViewReader):
     put_result = staticmethod(put_result)
 
     _calls = 0
-    """How often a handler was called: usually once, never if ``initial`` raises, and once for each item of a batch."""
+    """How often a handler was called: usually once, never if ``initial`` raises, and once for each item of a batch.
+
+    ``guard_if_needed`` also counts a handler that it leaves unguarded, so 0 means that the request has reached none.
+    """
     _is_running = False
     """Whether a handler is running now."""
     _replacement: HttpResponse | None = None

@@ -134,13 +134,14 @@ def _keep_verification(
     chosen: IdempotencyPolicy | None, declared: IdempotencyPolicy | None, marks: tuple[Mark, ...]
 ) -> IdempotencyPolicy | None:
     """Return the chosen policy with the ``verify`` of the handler or the view, which no override can remove."""
+    if chosen is not None and chosen.verify is not None:
+        return chosen  # An override may replace it by another one.
     for mark in marks:
         if mark.policy.verify is not None:
-            declared = mark.policy
-            break
-    if declared is None or declared.verify is None or (chosen is not None and chosen.verify is not None):
-        return chosen
-    return replace(chosen or declared, verify=declared.verify, methods=declared.methods)
+            return replace(chosen or mark.policy, verify=mark.policy.verify, methods=mark.policy.methods)
+    if declared is not None and declared.verify is not None:
+        return replace(chosen or declared, verify=declared.verify, methods=declared.methods)
+    return chosen
 
 
 def find_requested_method(request: HttpRequest, sent: str, chosen: str | None) -> str:

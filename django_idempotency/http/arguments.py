@@ -63,7 +63,7 @@ def _(row: Model) -> str:
 
 
 def _is_computed(field: Any) -> bool:
-    """Such a field may get another value in each attempt, such as the time."""
+    """Return whether a function or the database fills the field in, perhaps differently in each attempt."""
     is_called = field.has_default() and callable(field.default) and field.default not in (dict, list)
     return bool(is_called or field.generated or field.has_db_default())
 

@@ -47,7 +47,10 @@ def transactions_of(
 
 
 def _reserve_blocks(blocks: Iterable[Any], request: HttpRequest) -> bool:
-    """Return ``False`` if another request came first. A batch view may build a request for each of its items."""
+    """Note ``request`` as the owner of the blocks, and return ``True``. Stop with ``False`` at one that has another.
+
+    A batch view may build a request for each of its items.
+    """
     for block in filter(None, blocks):
         owner = vars(block).setdefault(_REQUEST, request)
         if owner is not request:

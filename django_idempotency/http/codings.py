@@ -40,7 +40,10 @@ def _normalize(coding: str) -> str:
 
 
 def _is_accepted(coding: str, accept_encoding: str) -> bool:
-    """Section 12.5.3 allows any coding if the header is absent, but such a client, like curl, rarely decodes one."""
+    """Return whether the header allows the coding, by its name or else by ``*``. An absent header allows none.
+
+    Section 12.5.3 allows any coding then, but such a client, like curl, rarely decodes one.
+    """
     accepted = {}
     for member in accept_encoding.split(","):
         name, _, weight = member.partition(";")

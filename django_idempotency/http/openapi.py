@@ -74,7 +74,7 @@ def with_contract(
     """
     operation = _copy(operation)  # Other operations may share its parts.
     parameters = operation.setdefault("parameters", [])
-    if policy.key is None and all(each.get("name", "").lower() != current().HEADER.lower() for each in parameters):
+    if policy.key is None and not _has_parameter(parameters, current().HEADER):
         parameters.append(_describe_key(policy))
     responses = operation.setdefault("responses", {})
     _describe_replays(responses, policy)
@@ -160,10 +160,14 @@ def _add_status(responses: dict[Any, Any], status: int | str, **fields: str) -> 
 def _add_header(operation: dict[str, Any], name: str, description: str, *, required: bool) -> None:
     parameters = operation.setdefault("parameters", [])
     schema = {"type": "string"}
-    if all(each.get("name", "").lower() != name.lower() for each in parameters):
+    if not _has_parameter(parameters, name):
         parameters.append(
             {"in": "header", "name": name, "required": required, "description": description, "schema": schema}
         )
+
+
+def _has_parameter(parameters: list[dict[str, Any]], name: str) -> bool:
+    return any(each.get("name", "").lower() == name.lower() for each in parameters)
 
 
 def _copy(part: Any) -> Any:

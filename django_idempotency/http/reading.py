@@ -237,7 +237,10 @@ def _warn_of_unnamed_caller(plan: Plan, reader: Reader) -> None:
 
 
 def _may_run_anonymously(policy: ResolvedPolicy, reader: Reader, principal: str | None) -> bool:
-    # A client that sends a key repeats its request after a time-out, and each attempt would begin another operation.
+    """Return whether the caller is anonymous and has no name, so that the view may run without a claim.
+
+    Never in PHASED mode: a client that sends a key retries, and each attempt would begin another operation.
+    """
     is_unnamed = not principal or names_nobody(principal)
     return is_unnamed and policy.mode is not IdempotencyMode.PHASED and reader.is_anonymous()
 

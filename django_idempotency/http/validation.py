@@ -92,7 +92,10 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
 
 
 _validated: WeakKeyDictionary[type, set[tuple[object, ...]]] = WeakKeyDictionary()
-"""Caches, for each view class, the decorated methods that have passed validation."""
+"""For each view class, its decorated methods that have passed validation.
+
+Each is a tuple of the HTTP methods and the code or type of each layer, because the layers are new in each request.
+"""
 
 
 def _validate_layers(view: Any, methods: Collection[str]) -> None:

@@ -71,11 +71,15 @@ class Guard(FrameworkAdapter):
         async def skip_checks(_: HttpRequest) -> None:
             """They have run, and a throttle would count twice."""
 
+        def count_or_refuse() -> HttpResponseBase:
+            refusal = self._claim(operation)  # It claims nothing here. None lets the function run.
+            return self.leave(cast("Any", refusal))  # This reports the request.
+
         async def await_checks_and_count(request: HttpRequest) -> HttpResponseBase | None:
             refusal: HttpResponse | None = await run_checks(request)
             if refusal is None and needs_thread(request, self._policy):  # The authentication has supplied a key.
                 return await to_async(self.run)(copy_with_checks(operation, skip_checks))
-            return refusal or await sync_to_async(self.serve)(lambda: self.leave(cast("Any", self._claim(operation))))
+            return refusal or await sync_to_async(self.serve)(count_or_refuse)
 
         counted = copy_with_checks(operation, await_checks_and_count)
         response: HttpResponseBase = await type(counted).run(counted, self.request, **self.kwargs)

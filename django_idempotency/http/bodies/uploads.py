@@ -141,12 +141,14 @@ def _identify(value: Any) -> str:
 
 _HAVE_EXACT_TEXTS = (UUID, Decimal, date, time, timedelta, Promise)
 
+_DIGEST_OF_NO_BYTES = hashlib.sha256().hexdigest()
+
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:
     sha256 = None
     with suppress(AttributeError, ValueError):
         sha256 = digest_stream(upload)
-    if sha256 is None or (upload.size and sha256 == hashlib.sha256().hexdigest()):
+    if sha256 is None or (upload.size and sha256 == _DIGEST_OF_NO_BYTES):
         raise ImproperlyConfigured(
             f"The file in {name!r} cannot be read from its start, so it cannot be compared with that of a retry. Look "
             "for an upload handler that keeps no file, or for a middleware or a decorator that closes the file."
@@ -157,7 +159,7 @@ def _digest_upload(name: str, upload: Any) -> FileDigest:
 
 
 def _is_empty_form(request: HttpRequest, size: int) -> bool:
-    """An empty form has only its closing boundary."""
+    """Return whether ``size`` bytes have room for no more than the closing boundary, which is all of an empty form."""
     return size <= len((request.content_params or {}).get("boundary", "")) + len("\r\n----\r\n")
 
 

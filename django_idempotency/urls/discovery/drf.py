@@ -116,7 +116,8 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         called += find_called(cls, name)
 
     models: frozenset[Any] = frozenset()
-    if not all(_names_own_database(getattr(cls, name)) for _, name in protected):
+    may_write_models = [name for _, name in protected if not _names_own_database(getattr(cls, name))]
+    if may_write_models:
         models = find_models(view)
 
     meant_for: frozenset[str] = frozenset()

@@ -22,7 +22,8 @@ def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
         for each in framework.find_protections(view):
             # A view can have several URLs, and as_view() can give each of them another policy.
             known = protections.setdefault((each.view, each.identity), [])
-            if all(each.policy != other.policy for other in known):
+            is_duplicate = any(each.policy == other.policy for other in known)
+            if not is_duplicate:
                 known.append(each)
     return list(chain.from_iterable(protections.values()))
 

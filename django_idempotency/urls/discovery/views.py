@@ -217,7 +217,7 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 
 def _answers_in_dispatch(view: ViewInUse) -> bool:
-    """Such a class has its own ``dispatch`` and no handlers, as for GraphQL."""
+    """Return whether the class has its own ``dispatch`` and no handlers, as for GraphQL."""
     methods = set(View.http_method_names) - {"options"}  # Each view inherits that one.
     if own_attribute(view.view, "actions") or any(hasattr(view.cls, method) for method in methods):
         return False
@@ -276,7 +276,7 @@ def _list_layers(functions: Iterable[Any]) -> list[Any]:
 
 
 def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
-    """Such a wrapper leads neither to a ``dispatch`` nor to a handler."""
+    """Return whether ``layer`` is a wrapper, but neither of a ``dispatch`` nor of a handler with one of these ids."""
     if not own_attribute(layer, "__wrapped__") or dotted_path(layer).endswith(".dispatch"):
         return False
     return handlers.isdisjoint(map(id, layers_of(layer)))
