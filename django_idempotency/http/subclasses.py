@@ -49,19 +49,26 @@ def is_decorated(view: Any, cls: type) -> bool:
 
 def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
     """Return a view of ``subclass`` with the arguments, attributes and spans of ``view``, which is one of ``cls``."""
-    plain = _repeat_as_view(view, cls)
+    undecorated = _repeat_as_view(view, cls)
     rebuilt = _repeat_as_view(view, subclass)
     # The result gets all attributes of the old view, such as csrf_exempt, except those that the subclass changes.
-    own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
-    # update_wrapper() sets __wrapped__, which would make a proxy call the unprotected view. So go beneath all proxies.
-    inner = strip_tracers(rebuilt)
-    while _is_proxy(inner):
-        inner = strip_tracers(inner.__wrapped__)
-    update_wrapper(inner, view)
-    vars(rebuilt).update(own)
-    for tracer in reversed(_find_added_tracers(view, plain)):
+    changed = {name: value for name, value in vars(rebuilt).items() if value is not vars(undecorated).get(name)}
+    update_wrapper(_find_function(rebuilt), view)
+    vars(rebuilt).update(changed)
+    for tracer in reversed(_find_added_tracers(view, undecorated)):
         rebuilt = trace_like(tracer, rebuilt)
     return rebuilt
+
+
+def _find_function(view: Any) -> Any:
+    """Return the function beneath all tracers and proxies, which is usually ``view`` itself.
+
+    Only it may get the unprotected view as ``__wrapped__``: a function never calls that attribute, but a proxy does.
+    """
+    function = strip_tracers(view)
+    while _is_proxy(function):
+        function = strip_tracers(function.__wrapped__)
+    return function
 
 
 def _is_proxy(layer: Any) -> bool:
@@ -69,10 +76,10 @@ def _is_proxy(layer: Any) -> bool:
     return type(layer) is not layer.__class__
 
 
-def _find_added_tracers(view: Any, plain: Any) -> list[Any]:
+def _find_added_tracers(view: Any, undecorated: Any) -> list[Any]:
     """Return the tracers around ``view``, outermost first, without those that each call of ``as_view()`` adds."""
     tracers = _find_tracers(view)
-    added = len(tracers) - len(_find_tracers(plain))
+    added = len(tracers) - len(_find_tracers(undecorated))
     return tracers[:added]
 
 

@@ -102,9 +102,9 @@ class MariaDBStore(PortableStore):
     ) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         self._check_server(connection)
-        if connection.isolation_level != "read committed":
+        if connection.isolation_level != "read committed":  # The settings are wrong, so no retry would help.
             return ClaimAnswer(Verdict.WRONG_ISOLATION)
-        _require_read_committed(connection)
+        _require_read_committed(connection)  # This session may differ from the settings.
         return self._claim(claim)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
@@ -278,7 +278,7 @@ def _waiting_at_most(connection: Any, id: UUID, seconds: float, *, for_tables: b
 
         if start["verb"] == "SELECT":  # The queries of the store lock no rows.
             return execute(limited(sql), params, many, context)
-        if not left:  # MySQL's shortest limit is a second. Only a query can refuse to wait at all.
+        if not left:  # MySQL's shortest limit is a second. Only a SELECT can refuse to wait, by NOWAIT.
             execute_unwrapped(connection, limited(_LOCK_AT_ONCE.format(id.hex)))
         with _row_wait_limited(connection, left):
             return execute(limited(sql), params, many, context)

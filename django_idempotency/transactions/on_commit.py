@@ -40,6 +40,7 @@ def defer_hooks(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> N
     """
     if hooks := [*db.hooks_of(connection)]:
         db.hooks_of(connection).clear()
+        # They move only if ``connection`` commits. If ``last`` then rolls back, Django drops them with its other hooks.
         transaction.on_commit(partial(db.hooks_of(last).extend, hooks), using=connection.alias)
 
 
@@ -62,7 +63,8 @@ def isolate_hooks(connection: BaseDatabaseWrapper) -> list[Any]:
 def run_dropped_hooks(hooks: list[Any]) -> None:
     """Run the ``on_commit`` hooks that Django has dropped, because it got no response to a COMMIT that succeeded.
 
-    :param hooks: what :func:`isolate_hooks` has returned before the COMMIT.
+    :param hooks: what :func:`isolate_hooks` has returned before the COMMIT. Django takes each hook that it runs out of
+        this list. To drop hooks, it begins a new list, so this one has exactly those that have not run.
     """
     while hooks:
         _, hook, _ = hooks.pop(0)

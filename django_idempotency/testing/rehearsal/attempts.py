@@ -41,7 +41,7 @@ class Attempt:
     cause: str = ""
     """What this package has said about its failure."""
     has_added_key: bool = False
-    """If not, the test gets what it gets without a rehearsal."""
+    """Whether the rehearsal has added the key. Only then can a refusal or a failure be the rehearsal's doing."""
     minds_transaction: bool = False
     """Whether the view has raised an error that only occurs inside a transaction."""
 
@@ -61,7 +61,10 @@ class Attempt:
 
     @property
     def has_failed_by_key(self) -> bool:
-        """Tests also provoke errors on purpose. A request without a key would tell, but mocks would count it."""
+        """Whether the failure has a sign of this package, unlike one that the test has provoked on purpose.
+
+        Sending the request again without a key would be surer, but the test's mocks would count that request.
+        """
         has_sign = bool(self.cause) or self.minds_transaction or RequestOutcome.UNAVAILABLE in self.outcomes
         return self.has_failed and has_sign
 
@@ -120,9 +123,9 @@ def judge_first(first: Attempt) -> tuple[Result, str] | None:
         return Result.NOT_TRIED, f"it does not read its key from the {current().HEADER} header"
     if first.has_added_key and first.has_failed_by_key:
         return Result.FAILED, f"{first.describe()} with a key: {first.cause}".removesuffix(": ")
-    if first.has_claimed and not first.has_failed and RequestOutcome.RELEASED not in first.outcomes:
-        return None
-    if first.has_failed or first.response.status_code >= 400 or RequestOutcome.RELEASED in first.outcomes:
+    if first.has_failed or RequestOutcome.RELEASED in first.outcomes:
+        return Result.NOT_TRIED, "no request succeeded"
+    if first.response.status_code >= 400 and not first.has_claimed:  # A recorded refusal is worth a retry.
         return Result.NOT_TRIED, "no request succeeded"
     return None
 
