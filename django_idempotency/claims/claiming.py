@@ -55,7 +55,6 @@ from .claim import Claim, Reporter, find_current_claim
 from .comparing import check_same_request, make_fingerprint
 from .hooks import PHASED_CLAIM, UNPACK_BY_OPERATION, load_hook
 from .keyed_request import KeyedRequest
-from .leased import LeasedClaim
 
 logger = logging.getLogger("django_idempotency")
 
@@ -124,6 +123,8 @@ def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
     if mode is IdempotencyMode.ATOMIC:
         return AtomicClaim
     if mode is IdempotencyMode.LEASED:
+        from .leased import LeasedClaim
+
         return LeasedClaim
     phased: type[Claim] = load_hook(PHASED_CLAIM)
     return phased

@@ -2,19 +2,25 @@
 
 from typing import TYPE_CHECKING
 
-from .decorator import idempotent
-from .mixin import IdempotencyMixin
+from ..core.lazy_modules import import_export
 
 __all__ = ["IdempotencyMixin", "PreconditionMixin", "idempotent"]
 
+_EXPORTS = {
+    "IdempotencyMixin": ".mixin.IdempotencyMixin",
+    "PreconditionMixin": "..preconditions.mixin.PreconditionMixin",
+    "idempotent": ".decorator.idempotent",
+}
+
 if TYPE_CHECKING:
     from ..preconditions.mixin import PreconditionMixin
+    from .decorator import idempotent
+    from .mixin import IdempotencyMixin
 else:
 
-    def __getattr__(name: str) -> type:
-        """Only a project that uses preconditions imports them."""
-        if name != "PreconditionMixin":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from ..preconditions.mixin import PreconditionMixin
+    def __getattr__(name: str) -> object:
+        return import_export(__name__, name, _EXPORTS)
 
-        return PreconditionMixin
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

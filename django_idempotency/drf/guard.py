@@ -31,7 +31,6 @@ from ..http.requests import has_key
 from ..internals.django.responses import post_render_callbacks
 from ..transactions.errors import is_connection_failure
 from .batches import Batch, skip_item
-from .compact import with_compact_records
 from .custom_dispatch import refuse_loop, refuse_skipped_handler
 from .exception_handler import is_broken_read, make_incomplete_error, sparing_key_transaction
 from .hooks import Hooks
@@ -176,6 +175,8 @@ class Guard(ViewReader):
         self._swapped_handler = name_if_swapped(self._view, request, method, handler)
         try:
             if plan.policy.compact:
+                from .compact import with_compact_records
+
                 plan = with_compact_records(plan, self._view)
             self._replacement = self.enter(plan)
         except Exception as error:

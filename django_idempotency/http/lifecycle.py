@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 from weakref import ref
 
 from django.core.exceptions import ImproperlyConfigured
@@ -35,8 +35,9 @@ from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .results import Render, render_result, warn_if_redirect_is_lost
-from .special_cases.guests import delay_session_deletion, keep_former_name
-from .special_cases.sessions import SessionKeeper
+
+if TYPE_CHECKING:
+    from .special_cases.sessions import SessionKeeper
 
 logger = logging.getLogger("django_idempotency")
 
@@ -179,6 +180,8 @@ class FrameworkAdapter(Reader):
             if self.session:
                 self.session.after_claim(will_run=self.claim is not None)
         if self.is_guest and self.claim is not None:
+            from .special_cases.guests import delay_session_deletion
+
             delay_session_deletion(self.request, self.claim)
         self._lifecycle = lifecycle
         return None
@@ -191,6 +194,8 @@ class FrameworkAdapter(Reader):
             )
         self.scope_and_key = keyed.scope, keyed.key
         if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
+            from .special_cases.sessions import SessionKeeper
+
             self.session = SessionKeeper(self.request)
 
     def leave_handler(self) -> None:
@@ -206,6 +211,8 @@ class FrameworkAdapter(Reader):
         lifecycle, self._lifecycle = self._lifecycle, None
         if lifecycle is not None:
             if self.is_guest:
+                from .special_cases.guests import keep_former_name
+
                 keep_former_name(self.request)
             try:
                 lifecycle.send(response)
@@ -298,6 +305,8 @@ class FrameworkAdapter(Reader):
             # undo what was written before the view, such as marking a one-time code as used.
             self.transactions.undo_request()
         if self.is_protecting and hasattr(self.request, "session"):
+            from .special_cases.sessions import SessionKeeper
+
             SessionKeeper(self.request).after_error(error)
         if unprotected := self.unprotected:
             self.unprotected = None

@@ -16,7 +16,6 @@ from ..core.scope import endpoint_name
 from ..core.states import RecordedResponse
 from .requests import find_key_header
 from .responses import capture, replay
-from .special_cases.deliveries import replay_delivery
 from .special_cases.forms import choose_double_click_wait
 
 
@@ -69,17 +68,22 @@ def plan_for(
     if method in settings.find_honoured_methods(policy):
         is_optional = method not in resolved.methods
         is_webhook = isinstance(resolved.fingerprint, EventRules)
-        plan = policy.derived[case] = Plan(
+        plan = Plan(
             replace(resolved, required=False) if is_optional else resolved,
             endpoint_name(view, action, sent_as or method, resolved.endpoint),
             only_observes=settings.OBSERVE_ONLY,
             reads_age=resolved.trust_uuid7 or settings.FIRST_SENT_HEADER is not None,
             is_webhook=is_webhook,
             capture=capture,
-            replay=replay_delivery if is_webhook else replay,
+            replay=replay,
             double_click_wait=choose_double_click_wait(policy, resolved),
             is_optional=is_optional,
         )
+        if is_webhook:
+            from .special_cases.deliveries import replay_delivery
+
+            plan = replace(plan, replay=replay_delivery)
+        policy.derived[case] = plan
     elif resolved.verify is not None:
         # The method is not protected, but must not bypass the signature check. Borrow any method's plan to refuse it.
         usual = plan_for(policy, view, min(resolved.methods), action)

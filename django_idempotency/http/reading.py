@@ -50,10 +50,6 @@ from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_par
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .senders import read_sender
-from .special_cases.deliveries import as_delivery
-from .special_cases.guests import find_former_principal, keep_session_cookie
-from .special_cases.missed_fields import warn_if_field_is_missed
-from .special_cases.verification import require_signature
 
 logger = logging.getLogger("django_idempotency")
 
@@ -98,6 +94,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     bookmark = Bookmark(reader.request, reader.view_request)
     try:
         if plan.policy.verify is not None:
+            from .special_cases.verification import require_signature
+
             require_signature(plan, reader.request, reader.view_request)
         found = _observe(plan, reader) if plan.only_observes else _read_keyed(plan, reader)
         found = found or _accept_without_key(plan, reader.request)
@@ -137,6 +135,8 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         scope = build_scope(principal, plan.endpoint)
         content = _read_content(policy, reader, principal, scope, key)
         if policy.fingerprint.include:
+            from .special_cases.missed_fields import warn_if_field_is_missed
+
             warn_if_field_is_missed(plan, content.body)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
@@ -144,7 +144,10 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         keyed = KeyedRequest(
             scope, key, content, age, origin=view_request, equivalents=content.as_unparsed, sender=sender
         )
-        return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
+        if plan.is_webhook:
+            from .special_cases.deliveries import as_delivery
+
+            keyed = as_delivery(keyed, request, policy)
     except DatabaseFailure as error:
         refuse_outage(error)
         raise
@@ -153,6 +156,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
     except RecursionError:
         read_body(request)  # This raises only if the body is the cause.
         raise
+    return keyed
 
 
 def _read_content(policy: ResolvedPolicy, reader: Reader, principal: str | None, scope: str, key: str) -> Content:
@@ -202,6 +206,8 @@ def _recognise_renamed_caller(plan: Plan, reader: Reader, key: str, principal: s
     request, view_request = reader.request, reader.view_request
     read_again = partial(call_and_rewind, request, view_request, reader.read_principal, plan.policy)
     if hasattr(getattr(request, "session", None), GUEST_NAME):  # by_user_or_session() sets it for a guest.
+        from .special_cases.guests import find_former_principal, keep_session_cookie
+
         reader.is_guest = True
         former = find_former_principal(request, plan, key, read_again)
         if former:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation, ValidationError
 from django.db import Error as DatabaseFailure
@@ -28,8 +28,10 @@ from ..transactions.errors import transient_cause
 from .plan import Plan
 from .responses import discard
 from .special_cases.forms import find_form_errors
-from .special_cases.sessions import SessionKeeper
 from .special_cases.streams import capture_stream
+
+if TYPE_CHECKING:
+    from .special_cases.sessions import SessionKeeper
 
 _EXCEPTION_STATUSES = {
     Http404: 404,

@@ -16,9 +16,10 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import current
 from ..core.processes import per_process
@@ -28,8 +29,9 @@ from ..signals import counted
 from ..storage.schema import advise_if_missing
 from ..transactions.connecting import background_connection, background_round
 from ..transactions.errors import error_class
-from . import history
-from .history import Line
+
+if TYPE_CHECKING:
+    from .history import Line
 
 logger = logging.getLogger("django_idempotency")
 
@@ -116,12 +118,18 @@ def count(sender: object, *, outcome: RequestOutcome, endpoint: str, **_: Any) -
 
 def _write(lines: Mapping[Line, int]) -> None:
     with background_connection(current().DATABASES[0]) as connection:
-        history.add_counts(connection, lines)
+        _add_counts(connection, lines)
+
+
+def _add_counts(connection: BaseDatabaseWrapper, lines: Mapping[Line, int]) -> None:
+    from . import history  # The thread imports it, so neither the start nor a request waits for that.
+
+    history.add_counts(connection, lines)
 
 
 def flush() -> None:
     """Write the counts now, on the connection of this thread. A pooler may have no second one."""
-    _tally().flush(partial(history.add_counts, connections[current().DATABASES[0]]))
+    _tally().flush(partial(_add_counts, connections[current().DATABASES[0]]))
 
 
 def close(**_: object) -> None:
