@@ -11,7 +11,6 @@ from __future__ import annotations
 import time
 from asyncio import CancelledError
 from collections.abc import Callable
-from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
 from inspect import isfunction
@@ -29,6 +28,7 @@ from ..conf import current
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from ..core.function_signatures import signature_of
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
+from ..core.values.copies import copy_deeply
 from ..core.values.documents import NotStorable
 from ..core.wording import spell_duration
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, note_start, read_eta, retry_uncounted
@@ -122,7 +122,7 @@ class IdempotentTask(HookedTask):
         has_later_call = any("__call__" in vars(each) for each in behind if each is not Task)
         run = super().__call__ if has_later_call else self.run
         # Copies: Celery sends the arguments again with a retry, and the function may change them.
-        return self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
+        return self._attempt(partial(run, *copy_deeply(list(args)), **copy_deeply(kwargs)), is_outermost=True)
 
     def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
         """Run the function, and retry the task if its key is refused for now.
@@ -190,7 +190,7 @@ class IdempotentTask(HookedTask):
         claim = find_current_claim()
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
-        setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
+        setattr(self.request, _KEPT_BACK, partial(send, *copy_deeply(list(args)), **options))
         claim.after_end.append(self._send_unless_in_transaction)
         return self.AsyncResult(own_id)
 

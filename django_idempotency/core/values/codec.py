@@ -13,23 +13,35 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Collection, Mapping
-from copy import deepcopy
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import Enum
 from typing import Any, TypeAlias
 
 from .classes import is_pydantic, list_unset, rebuild, take_apart
-from .documents import DEEPEST, NOT_STORABLE, NotStorable, copy_leaf, require_room, require_single_values
+from .copies import copy_deeply
+from .documents import (
+    DEEPEST,
+    FIRST_FLOAT_WITH_EXPONENT,
+    MAX_INTEGER_BITS,
+    NotStorable,
+    copy_leaf,
+    is_storable,
+    refuse_depth,
+    require_single_values,
+)
 from .money import MONEY_TYPES, find_money_type
 from .places import abbreviate_if_long, visit_places
-from .registry import ValueType, class_named, find_class_name, find_functions, type_named
+from .registry import BUILT_IN, ValueType, class_named, find_class_name, find_functions, type_named
 
 _Place: TypeAlias = tuple[str | int, ...]
 _CheckField: TypeAlias = Callable[[_Place], None]
 
 KEPT_IN_CLASSES = (tuple, set, frozenset)
 """These keep their type in the fields of a class that is registered without functions."""
+
+_LEAVES = (str, int, float, type(None))
+_ONLY_TEXT = frozenset({str})
 
 
 @dataclass(frozen=True, repr=False)
@@ -58,8 +70,8 @@ def encode(
     :param check_field: gets the place of each field that has a name, and may refuse it.
     :raises NotStorable: a part has no conversion, or its conversion fails.
     """
-    encoder = _Encoder(in_order, for_column, with_classes, check_field=check_field)
-    document = encoder.encode(value, path, (), DEEPEST)
+    encoder = _Encoder(path, in_order, for_column, with_classes, check_field=check_field)
+    document = encoder.encode(value, (), DEEPEST)
     return Encoded(document, abbreviate_if_long(encoder.types))
 
 
@@ -68,15 +80,15 @@ def encode_arguments(arguments: Mapping[str, Any], ignored: Collection[str] = ()
 
     :param ignored: the names of types to treat as if they were not registered.
     """
-    encoder = _Encoder(in_order=True, for_column=False, with_classes=False, ignored=ignored)
-    return Encoded(encoder.encode(arguments, "arguments", (), DEEPEST), encoder.types)
+    encoder = _Encoder("arguments", in_order=True, for_column=False, with_classes=False, ignored=ignored)
+    return Encoded(encoder.encode(arguments, (), DEEPEST), encoder.types)
 
 
 def decode(encoded: Encoded) -> Any:
     """:raises UnknownType: a type is not registered. Nothing is ever imported by a stored name."""
     if not encoded.types:
         return encoded.document
-    root = [deepcopy(encoded.document)]
+    root = [copy_deeply(encoded.document)]
     for container, key, (name, *details) in visit_places(root, encoded.types):
         read = _DECODERS.get(name) or type_named(name).decode
         container[key] = read(container[key], *details)
@@ -100,7 +112,7 @@ def as_stored(
         copy = decode(encoded)
     except Exception as error:
         raise NotStorable(f"{path} has a registered type whose decode raised {type(error).__name__}.") from error
-    if not encoded.types:
+    if all(entry[1] in BUILT_IN for entry in encoded.types):
         return copy
     encoded_again = encode(copy, path, in_order=in_order, with_classes=with_classes)
     if encoded_again.document != encoded.document:
@@ -143,7 +155,7 @@ _DECODERS: dict[str, Callable[..., Any]] = {
     "keys": _read_keys,
     "class": _read_instance,
     **{cls.__name__: cls for cls in KEPT_IN_CLASSES},
-    **{known.name: known.decode for known in MONEY_TYPES.values()},
+    **{known.name: known.decode for known in (*BUILT_IN.values(), *MONEY_TYPES.values())},
 }
 
 
@@ -151,10 +163,11 @@ _DECODERS: dict[str, Callable[..., Any]] = {
 class _Encoder:
     """Each method returns the JSON of a value, and adds the types in it to ``types``.
 
-    ``path`` names the value in errors, ``place`` locates it in the document, and ``room`` is how many more levels of
-    nesting are allowed.
+    ``place`` locates the value in the document, and ``room`` is how many more levels of nesting are allowed.
     """
 
+    path: str
+    """The name of the whole value in errors."""
     in_order: bool
     for_column: bool
     with_classes: bool
@@ -164,116 +177,147 @@ class _Encoder:
     """The class, registered without functions, whose fields are being encoded."""
     types: list[list[Any]] = field(default_factory=list)
 
-    def encode(self, value: Any, path: str, place: _Place, room: int) -> Any:
-        name = find_class_name(type(value))
+    def encode(self, value: Any, place: _Place, room: int) -> Any:
+        cls = type(value)
+        # The classes of JSON cannot be registered, so the registry is not searched for them.
+        if cls is dict:
+            return self._encode_members(value, place, self._enter(place, room))
+        if cls is list:
+            return self._encode_items(value, place, self._enter(place, room))
+        if cls is str:
+            return self._encode_text(value, place)
+        name = find_class_name(cls)
         if name is None:
-            return self.encode_by_kind(value, path, place, room)
-        inner = replace(self, owner=type(value))  # It shares the list of types.
+            return self.encode_by_kind(value, place, room)
+        inner = replace(self, owner=cls)  # It shares the list of types.
         if self.with_classes:
-            return inner.encode_class(value, name, path, place, room)
-        return inner.encode_by_kind(value, path, place, room)
+            return inner.encode_class(value, name, place, self._enter(place, room))
+        return inner.encode_by_kind(value, place, room)
 
-    def encode_class(self, value: Any, name: str, path: str, place: _Place, room: int) -> Any:
-        require_room(room, path)
+    def encode_class(self, value: Any, name: str, place: _Place, room: int) -> Any:
         if class_named(name) is not type(value):
-            raise _refuse_unregistered(value, path)
+            raise _refuse_unregistered(value, self._name(place))
         first = len(self.types)
-        document = self.encode(_convert(value, take_apart, path), path, place, room - 1)
+        document = self.encode(self._convert(value, take_apart, place), place, room)
         self.types.append([place, "class", name, *list_unset(value)])
         if is_pydantic(type(value)):
             # The model is decoded on its own, so its places must start at the model.
             types = []
             for inner_place, *rest in self.types[first:]:
                 types.append([inner_place[len(place) :], *rest])
-            _require_equal_model(value, Encoded(document, types), path)
+            _require_equal_model(value, Encoded(document, types), self._name(place))
         return document
 
-    def encode_by_kind(self, value: Any, path: str, place: _Place, room: int) -> Any:
+    def encode_by_kind(self, value: Any, place: _Place, room: int) -> Any:
         known = find_functions(type(value), self.ignored)
         if known is not None:
-            require_room(room, path)
-            return self._encode_by_functions(value, known, path, place, room - 1)
-        if isinstance(value, str | int | float | None):
-            return self._encode_leaf(value, path, place)
+            return self._encode_by_functions(value, known, place, self._enter(place, room))
+        if isinstance(value, _LEAVES):
+            return self._encode_leaf(value, place)
 
-        require_room(room, path)
+        room = self._enter(place, room)
         if isinstance(value, dict):
-            return self._encode_members(value, path, place, room - 1)
+            require_single_values(value, self._name(place))
+            return self._encode_members(value, place, room)
         is_kept_collection = self.owner and type(value) in KEPT_IN_CLASSES
         if isinstance(value, list | tuple) or is_kept_collection:
-            return self._encode_items(value, path, place, room - 1)
+            return self._encode_collection(value, place, room)
 
         # A project's own conversion of money goes first, because its records and fingerprints were made with it.
         if not _has_own_conversion(type(value)):
             money = find_money_type(type(value))
             if money is not None:
-                return self._encode_by_functions(value, money, path, place, room - 1)
-        self._allow_loss_of_class(value, path)
-        return self.encode(_convert(value, _simplify, path), path, place, room - 1)
+                return self._encode_by_functions(value, money, place, room)
+        self._allow_loss_of_class(value, place)
+        return self.encode(self._convert(value, _simplify, place), place, room)
 
-    def _encode_by_functions(self, value: Any, known: ValueType, path: str, place: _Place, room: int) -> Any:
+    def _encode_by_functions(self, value: Any, known: ValueType, place: _Place, room: int) -> Any:
         inner = self
         if self.owner:
             # The decode function must get the same data, whether or not the value is a field of a class.
             inner = replace(self, owner=None)
-        document = inner.encode(_convert(value, known.encode, path), path, place, room)
+        document = inner.encode(self._convert(value, known.encode, place), place, room)
         self.types.append([place, known.name, *known.details(value)])
         return document
 
-    def _allow_loss_of_class(self, value: object, path: str) -> None:
+    def _allow_loss_of_class(self, value: object, place: _Place) -> None:
         """:raises NotStorable: it is in a field of a registered class. Only pydantic rebuilds its fields itself."""
         if self.with_classes and self.owner and not is_pydantic(self.owner):
-            raise _refuse_unregistered(value, path)
+            raise _refuse_unregistered(value, self._name(place))
 
-    def _encode_items(self, value: Any, path: str, place: _Place, room: int) -> Any:
+    def _encode_collection(self, value: Any, place: _Place, room: int) -> Any:
         self._check_fields(getattr(type(value), "_fields", ()), place)  # A named tuple loses its names here.
-        items = value
-        if isinstance(value, set | frozenset):
-            items = sorted(value, key=repr)
-        document = []
-        for position, item in enumerate(items):
-            document.append(self.encode(item, f"{path}[{position}]", (*place, position), room))
+        items = sorted(value, key=repr) if isinstance(value, set | frozenset) else value
+        document = self._encode_items(items, place, room)
         if self.with_classes and self.owner and type(value) in KEPT_IN_CLASSES:
             self.types.append([place, type(value).__name__])
         elif isinstance(value, tuple):
-            self._allow_loss_of_class(value, path)
+            self._allow_loss_of_class(value, place)
         return document
 
-    def _encode_leaf(self, value: object, path: str, place: _Place) -> Any:
-        if isinstance(value, float) and not math.isfinite(value):
-            self.types.append([place, "float"])
-            return json.dumps(value)
-        if not isinstance(value, str):
-            return copy_leaf(value, path)
-        if self.for_column and NOT_STORABLE.search(value):
-            self.types.append([place, "text"])
-            return _escape(value)
-        return str.__str__(value)
+    def _encode_items(self, items: Iterable[Any], place: _Place, room: int) -> Any:
+        document = list(items)
+        self._encode_parts(document, enumerate(document), place, room)
+        return document
 
-    def _encode_members(self, value: dict[Any, Any], path: str, place: _Place, room: int) -> Any:
-        require_single_values(value, path)
-        entry: list[Any] | None = None
-        if not self._has_only_text_keys(value):
-            names, keys = self._encode_keys(list(value), path, room)
-            entry = [place, "keys", keys.document, keys.types]
-        elif self.for_column and any(map(NOT_STORABLE.search, value)):
-            names = [_escape(key) for key in value]
-            entry = [place, "names"]
-        else:
-            names = [str.__str__(key) for key in value]
-
-        self._check_fields(names, place)
-        members = {name: value[key] for name, key in zip(names, list(value), strict=True)}
-        order = sorted(members) if self.in_order else members
-        document = {}
-        for name in order:
-            # Shortened, because each member copies the path, and a client may have chosen the name.
-            member_path = f"{path}.{name[:40]}"
-            document[name] = self.encode(members[name], member_path, (*place, name), room)
+    def _encode_members(self, value: dict[Any, Any], place: _Place, room: int) -> Any:
+        entry = None
+        has_plain_names = _ONLY_TEXT.issuperset(map(type, value)) and (
+            not self.for_column or is_storable("".join(value))
+        )
+        if type(value) is not dict or not has_plain_names:
+            names, entry = self._name_members(value, place, room)
+            value = {name: value[key] for name, key in zip(names, list(value), strict=True)}
+        if self.check_field:
+            self._check_fields(value, place)
+        document = {name: value[name] for name in sorted(value)} if self.in_order else value.copy()
+        self._encode_parts(document, document.items(), place, room)
         # This entry comes last, because the members are decoded while they still have their stored names.
         if entry:
             self.types.append(entry)
         return document
+
+    def _encode_parts(self, document: Any, parts: Iterable[tuple[Any, Any]], place: _Place, room: int) -> None:
+        """Replace each part of a new list or dictionary by its JSON. Most are JSON already, and cost no call."""
+        takes_any_text = not self.for_column
+        for step, part in parts:
+            cls = type(part)
+            if cls is str:
+                if takes_any_text or (part.isascii() and "\0" not in part):
+                    continue
+            elif cls is int:
+                if part.bit_length() <= MAX_INTEGER_BITS:
+                    continue
+            elif cls is float:
+                if 0.0 < abs(part) < FIRST_FLOAT_WITH_EXPONENT:
+                    continue
+            elif cls is bool or part is None:
+                continue
+            document[step] = self.encode(part, (*place, step), room)
+
+    def _encode_leaf(self, value: object, place: _Place) -> Any:
+        if isinstance(value, str):
+            return self._encode_text(value, place)
+        if isinstance(value, float) and not math.isfinite(value):
+            self.types.append([place, "float"])
+            return json.dumps(value)
+        return copy_leaf(value, self._name(place))
+
+    def _encode_text(self, value: str, place: _Place) -> str:
+        text = str.__str__(value)
+        if self.for_column and not is_storable(text):
+            self.types.append([place, "text"])
+            return _escape(text)
+        return text
+
+    def _name_members(self, value: dict[Any, Any], place: _Place, room: int) -> tuple[list[str], list[Any] | None]:
+        """Return the names that the keys have in JSON, and the entry that brings the keys back, if they need one."""
+        if not self._has_only_text_keys(value):
+            names, keys = self._encode_keys(list(value), self._name(place), room)
+            return names, [place, "keys", keys.document, keys.types]
+        if self.for_column and not is_storable("".join(value)):
+            return [_escape(key) for key in value], [place, "names"]
+        return [str.__str__(key) for key in value], None
 
     def _check_fields(self, names: Collection[str], place: _Place) -> None:
         if self.check_field:
@@ -290,23 +334,45 @@ class _Encoder:
 
     def _encode_keys(self, keys: list[Any], path: str, room: int) -> tuple[list[str], Encoded]:
         """Return the names that the keys have in JSON, and the list of the keys with their types."""
-        encoder = replace(self, types=[])
-        documents = []
+        encoder = replace(self, path=f"a key of {path}", types=[])
+        documents, types = [], []
         for position, key in enumerate(keys):
-            documents.append(encoder.encode(key, f"a key of {path}", (position,), room))
-        typed_positions = {place[0] for place, *_ in encoder.types}
-        for position, key in enumerate(keys):
-            document = documents[position]
-            comes_back = position in typed_positions or key == document or self.owner or find_class_name(type(key))
-            if not comes_back or not isinstance(document, str | int | float | None):
+            document = encoder.encode(key, (), room)
+            comes_back = encoder.types or key == document or self.owner or find_class_name(type(key))
+            if not comes_back or not isinstance(document, _LEAVES):
                 raise NotStorable(
                     f"{path} has a key that is a {type(key).__name__}: use texts, numbers, dates, UUIDs or the members "
                     "of a registered enum."
                 )
+            documents.append(document)
+            types += [[(position, *place), *rest] for place, *rest in encoder.types]
+            encoder.types.clear()
         names = [_spell_key(each) for each in documents]
         if len(set(names)) < len(names):
             raise NotStorable(f'{path} has two keys with the same text, as 1 and "1" have: use keys of one type.')
-        return names, Encoded(documents, encoder.types)
+        return names, Encoded(documents, types)
+
+    def _convert(self, value: object, conversion: Callable[[Any], Any], place: _Place) -> Any:
+        try:
+            converted = conversion(value)
+        except Exception as error:
+            what = f"{self._name(place)} is a {type(value).__name__}"
+            raise NotStorable(f"{what}, whose conversion raised {type(error).__name__}.") from error
+        if converted is NotImplemented:
+            what = f"{self._name(place)} is a {type(value).__name__}"
+            raise NotStorable(f"{what}, which cannot be stored: convert it, such as to its id, or use register_type().")
+        return converted
+
+    def _enter(self, place: _Place, room: int) -> int:
+        """Return the room for the parts of a value."""
+        if not room:
+            raise refuse_depth(self._name(place))
+        return room - 1
+
+    def _name(self, place: _Place) -> str:
+        """Return the name of a place in errors. Steps are shortened, because a client may have chosen them."""
+        steps = [f"[{step}]" if isinstance(step, int) else f".{step[:40]}" for step in place]
+        return self.path + "".join(steps)
 
 
 def _refuse_unregistered(value: object, path: str) -> NotStorable:
@@ -327,17 +393,6 @@ def _require_equal_model(model: object, encoded: Encoded, path: str) -> None:
         is_equal = False
     if not is_equal:
         raise NotStorable(message)
-
-
-def _convert(value: object, conversion: Callable[[Any], Any], path: str) -> Any:
-    what = f"{path} is a {type(value).__name__}"
-    try:
-        converted = conversion(value)
-    except Exception as error:
-        raise NotStorable(f"{what}, whose conversion raised {type(error).__name__}.") from error
-    if converted is NotImplemented:
-        raise NotStorable(f"{what}, which cannot be stored: convert it, such as to its id, or use register_type().")
-    return converted
 
 
 _CONVERSIONS = ("to_dict", "unicode_string")  # most SDKs, pydantic's URLs

@@ -14,13 +14,13 @@ from ..errors import LoggableError
 from ..wording import visible
 
 # Python writes larger floats with an exponent. PostgreSQL returns them without one, so they are read as integers.
-_FIRST_FLOAT_WITH_EXPONENT = 1e16
+FIRST_FLOAT_WITH_EXPONENT = 1e16
 # Python's own limit of recursion depends on the depth of the caller, and is far from this.
 DEEPEST = 100
 # About 4,000 digits. Python reads 4,300 at most (sys.int_info.default_max_str_digits).
-_MAX_INTEGER_BITS = 13_000
+MAX_INTEGER_BITS = 13_000
 
-NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
+_NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
 
 class NotStorable(LoggableError, TypeError):
@@ -53,7 +53,8 @@ def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
         return _copy_text(value, path)
     if not isinstance(value, dict | list | tuple):
         return copy_leaf(value, path)
-    require_room(room, path)
+    if not room:
+        raise refuse_depth(path)
     if not isinstance(value, dict):
         return [as_document(member, f"{path}[{position}]", room - 1) for position, member in enumerate(value)]
     _check_names(value, path)
@@ -73,9 +74,15 @@ def sorted_by_name(document: Any) -> Any:
     return document
 
 
-def require_room(room: int, path: str) -> None:
-    if not room:
-        raise BeyondLimit(path, f"is nested more than {DEEPEST} deep, or holds itself")
+def is_storable(text: str) -> bool:
+    """Return whether PostgreSQL accepts the text in JSON."""
+    if text.isascii():
+        return "\0" not in text  # This is much faster than the pattern.
+    return _NOT_STORABLE.search(text) is None
+
+
+def refuse_depth(path: str) -> BeyondLimit:
+    return BeyondLimit(path, f"is nested more than {DEEPEST} deep, or holds itself")
 
 
 def require_single_values(value: dict[Any, Any], path: str) -> None:
@@ -91,7 +98,7 @@ def _check_names(value: dict[Any, Any], path: str) -> None:
 
 
 def _copy_text(value: str, path: str) -> str:
-    if NOT_STORABLE.search(value):
+    if not is_storable(value):
         raise NotStorable(f"{path} holds a NUL or a lone surrogate, which PostgreSQL cannot store.")
     return str.__str__(value)
 
@@ -114,7 +121,7 @@ def copy_leaf(value: object, path: str) -> Any:
 
 
 def _copy_integer(value: int, path: str) -> int:
-    if value.bit_length() > _MAX_INTEGER_BITS:
+    if value.bit_length() > MAX_INTEGER_BITS:
         raise BeyondLimit(path, "has thousands of digits, which Python does not read back")
     return int(value)
 
@@ -122,7 +129,7 @@ def _copy_integer(value: int, path: str) -> int:
 def _copy_float(value: float, path: str) -> float | int:
     if not math.isfinite(value):
         raise NotStorable(f"{path} is {float(value)!r}, which JSON cannot hold.")
-    if abs(value) >= _FIRST_FLOAT_WITH_EXPONENT:
+    if abs(value) >= FIRST_FLOAT_WITH_EXPONENT:
         # JSON has the digits of a float, which can stand for another integer than its bits.
         return int(Decimal(repr(float(value))))
     return float(value) or 0.0  # PostgreSQL has no negative zero.

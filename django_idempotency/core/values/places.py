@@ -20,10 +20,8 @@ _ALLOWED_FOR_EACH = 128
 
 
 def abbreviate_if_long(types: list[list[Any]]) -> list[list[Any]]:
-    size = 0
-    for place, *_ in types:
-        for step in place:
-            size += len(str(step)) + len('"", ')
+    steps = [str(step) for entry in types for step in entry[0]]
+    size = sum(map(len, steps)) + len('"", ') * len(steps)
     if size <= _ALLOWED_FOR_ALL + _ALLOWED_FOR_EACH * len(types):
         return types
     abbreviated = [_ABBREVIATED]

@@ -76,6 +76,9 @@ _types: dict[type, ValueType | str] = {
     memoryview: _BYTES,
 }
 
+BUILT_IN = {known.name: known for known in _types.values() if isinstance(known, ValueType)}
+"""The types that every process has, by name. Each ``decode`` undoes its ``encode``."""
+
 
 def register_type(
     cls: type[Value],
