@@ -1,16 +1,16 @@
 """``@once``: a function that takes effect once for each key. A repeated call returns the recorded result.
 
 A call is treated like a request: the function's name is the endpoint, its tenant is the principal, its arguments are
-the body, and its result is recorded as a response. ``run_under_key`` claims the key, and runs or replays the call.
+what is compared, and its result is recorded as a response. ``run_under_key`` claims the key, and runs or replays it.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from functools import wraps
+from functools import partial, wraps
 from importlib.machinery import ModuleSpec
 from inspect import BoundArguments, Signature, isasyncgenfunction, isgeneratorfunction, unwrap
 from types import FunctionType
@@ -25,20 +25,21 @@ from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import Replay, claim_key, database_for, outage_reported
 from .claims.keyed_request import KeyedRequest
 from .conf import current
-from .core.arguments import as_compared, as_key, build_reader, by_name, find_equivalents, require_parameter, task_of
+from .core.arguments import as_key, build_reader, by_name, require_parameter, task_of
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
-from .core.fingerprint import Content, FingerprintRules, JsonBody
+from .core.fingerprint import Content, EmptyBody, FingerprintRules, JsonBody
 from .core.function_signatures import signature_of
 from .core.keys import refuse_missing_part
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
+from .core.spellings import ComparedCall
 from .core.states import IdempotencyMode, RecordedResponse
-from .core.values.codec import as_stored
+from .core.values.codec import Encoded, encode, read_back
 from .failpoints import hit_failpoint
 from .internals.django import db
 from .internals.django.db import within_test_case
-from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
+from .operations.answers import RUN, Answer, as_function_response, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .operations.input_limits import refuse_beyond_limit
 from .scopes import have_tenants_schemas
@@ -99,7 +100,7 @@ def once(
         def protected(*args: Any, **kwargs: Any) -> Any:
             bound = work.signature.bind(*args, **kwargs)
             with refuse_beyond_limit():
-                request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
+                request = _build_request(bound, protected, name_in_records, read_key, read_tenant, rules=rules)
             if callable(key) and rules.names_fields:  # Otherwise, another call with that key gets KeyReused.
                 refuse_missing_part(request.key)
             resolved = _resolve(policy)
@@ -130,11 +131,17 @@ def _resolve(policy: IdempotencyPolicy) -> ResolvedPolicy:
 
 
 def _build_request(
-    bound: BoundArguments, protected: Any, name_in_records: str, read_key: _Reader, read_tenant: _Reader
+    bound: BoundArguments,
+    protected: Any,
+    name_in_records: str,
+    read_key: _Reader,
+    read_tenant: _Reader,
+    *,
+    rules: FingerprintRules,
 ) -> KeyedRequest:
     """Return the scope, the key and the content of one call."""
     arguments = by_name(bound)
-    compared = as_compared(arguments)
+    call = ComparedCall(arguments, bound.signature, rules)
     with outage_reported():
         principal = read_tenant(arguments)
         own_key = read_key(arguments)
@@ -144,14 +151,12 @@ def _build_request(
         raise AnonymousScope
     task = _other_task(task_of(bound), protected, name_in_records)
     endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, RUN)
-    signature = bound.signature
     return KeyedRequest(
         build_scope(principal, endpoint),
         as_key(own_key),
-        Content(RUN, principal, JsonBody(compared)),
-        equivalents=lambda: (
-            Content(RUN, principal, JsonBody(each)) for each in find_equivalents(arguments, signature)
-        ),
+        Content(RUN, principal, EmptyBody()),
+        equivalents=lambda: (Content(RUN, principal, JsonBody(each)) for each in call.list_former_bodies()),
+        call=call,
     )
 
 
@@ -213,6 +218,13 @@ class _Work:
     """Returns what the caller gets."""
 
 
+@dataclass(frozen=True)
+class _Returned(Answer):
+    """The result of a function, which was encoded to show that it can be stored."""
+
+    encoded: Encoded = field(repr=False, kw_only=True)
+
+
 def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
     if type(function) is not FunctionType:
         # A task of Celery is a proxy. To read an attribute of it, even by isinstance(), would set up Celery too early.
@@ -231,10 +243,14 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
     if policy.mode is IdempotencyMode.PHASED:
         raise PolicyError("@once: mode=PHASED is for operations. Put @once directly above @operation, without a mode.")
 
+    result_name = f"the result of {path}"
+    encoder = partial(encode, path=result_name, in_order=False, for_column=False)
+
     def act(bound: BoundArguments) -> Answer:
         result = awaited(function(*bound.args, **bound.kwargs))
         hit_failpoint("after_effect")
-        return Answer(200, as_stored(result, f"the result of {path}", in_order=False))
+        encoded = encoder(result)
+        return _Returned(200, read_back(encoded, result_name, encoder), encoded=encoded)
 
     return _Work(path, signature_of(function), policy, act, result_of)
 
@@ -334,6 +350,8 @@ def run_under_key(
 
 def _act(claimed: Claim, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
     def record() -> RecordedResponse:
+        if isinstance(answer, _Returned):
+            return pack_response(as_function_response(answer.status, answer.encoded), policy)
         return pack_response(as_response(answer.status, answer.data, scope=claimed.row.scope), policy)
 
     try:

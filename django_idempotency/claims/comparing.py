@@ -34,6 +34,8 @@ from .keyed_request import KeyedRequest
 
 def make_fingerprint(request: KeyedRequest, rules: FingerprintRules) -> bytes:
     """Return the fingerprint of scheme ``SCHEME_WITH_SENDER``."""
+    if request.call:
+        return current().first_key.key_fingerprint(request.call.digest)
     digest = add_sender(fingerprint(request.content, rules), request.compared_sender)
     return current().first_key.key_fingerprint(digest)
 
@@ -67,6 +69,8 @@ def list_fingerprints(
         from ..formats.fingerprints import fingerprint_of_format_1
 
         return (fingerprint_of_format_1(request.origin, content, rules) for content in contents)
+    if scheme == SCHEME_WITH_SENDER and request.call:
+        return map(require_key(recorded).key_fingerprint, request.call.list_digests())
     digests = (fingerprint(content, rules) for content in contents)
     if scheme == PLAIN_SCHEME:
         return digests

@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from time import monotonic
+from typing import TYPE_CHECKING
 
 from ..conf import current
 from ..core.fingerprint import Content
 from ..core.request_outcomes import RequestOutcome
 from ..core.senders import Sender
+
+if TYPE_CHECKING:
+    from ..core.spellings import ComparedCall
 
 
 @dataclass
@@ -23,6 +27,7 @@ class KeyedRequest:
     :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
         what is recorded.
     :param sender: the host, tenant, tenant headers and API key, which a retry must repeat too. A function has none.
+    :param call: the arguments of a function. New records compare them, and older ones compare ``equivalents``.
     """
 
     scope: str
@@ -33,6 +38,7 @@ class KeyedRequest:
     origin: object = field(default=None, repr=False)
     equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
     sender: Sender = field(default=(), repr=False, kw_only=True)
+    call: ComparedCall | None = field(default=None, repr=False, kw_only=True)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
     @property

@@ -1,33 +1,36 @@
-"""Make two things of the arguments of an ``@once`` function: its key, and the JSON by which two calls are compared.
+"""Name the arguments of a call of an ``@once`` function, and make its key from them.
 
-``build_reader`` fills a template such as ``"invoice-{order}"``, for the key or the tenant. ``as_compared`` writes the
-JSON. One call can have several *spellings*: ``f(1)`` and ``f(1, n=0)`` mean the same if 0 is the default, and so do the
-decimals 1.5 and 1.50. ``find_equivalents`` lists the spellings, so that a retry is not mistaken for another call.
+``build_reader`` fills a template such as ``"invoice-{order}"``, for the key or the tenant.
 """
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime, timezone
-from decimal import MAX_PREC, Context, Decimal
+from datetime import date, datetime
+from decimal import Decimal
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
-from itertools import combinations, islice
 from string import Formatter
 from typing import Any
 from urllib.parse import quote
 
+from .function_signatures import find_defaults
 from .keys import MAX_KEY_LENGTH, check_key, framed_digest
 from .policy import PolicyError
-from .values.codec import Encoded, decode, encode_arguments
+from .spellings import unify
+from .values.codec import encode_arguments
 from .values.documents import BeyondLimit, NotStorable, as_document
 from .values.money import AMOUNTS, MONEY_TYPES, find_money_type
 
 _IMPLICIT = frozenset({"self", "cls"})
-_TYPES_WITH_SPELLINGS = ("decimal", "datetime")
+
+_PLAIN = frozenset({str, int, bool, type(None)})
+"""Values of these classes are part of a key as they are."""
+
+_NAME_AND_ITEMS = re.compile(r"([^.\[]*)((?:\[[^\W\d]\w*\])*)")
+"""The beginning of a field of a template, such as ``event[data][id]``, up to an attribute or a position."""
 
 
 def task_of(bound: BoundArguments) -> Any:
@@ -81,37 +84,25 @@ def build_reader(option: str, given: object, signature: Signature) -> Callable[[
     :param signature: the signature of the function.
     :raises PolicyError: the template does not fit the function.
     """
-    defaults = _find_defaults(signature)
-
-    def complete(arguments: Mapping[str, Any]) -> Any:
-        return _map_leaves({**defaults, **arguments}, _plain_if_json)
-
+    defaults = find_defaults(signature)
     if callable(given):
-        return lambda arguments: given(**complete(arguments))
+        return lambda arguments: given(**_map_leaves({**defaults, **arguments}, _plain_if_json))
     if not isinstance(given, str):
         raise PolicyError(f"{option} must be a template such as 'invoice-{{order}}', or a callable, not {given!r}.")
     _validate_template(option, given, signature)
-
-    def fill_template(arguments: Mapping[str, Any]) -> str:
-        formatter = _Template(defaults, arguments)
-        return formatter.vformat(given, (), complete(arguments))
-
-    return fill_template
-
-
-def _find_defaults(signature: Signature) -> dict[str, Any]:
-    return {name: each.default for name, each in signature.parameters.items() if each.default is not each.empty}
+    return lambda arguments: _Template(defaults, arguments).vformat(given, (), {**defaults, **arguments})
 
 
 def _map_leaves(value: Any, change: Callable[[Any], Any]) -> Any:
-    """Return a copy of nested dictionaries and lists, with sorted keys and ``change`` applied to each other value."""
+    """Return a copy of nested dictionaries and lists, with sorted keys and ``change`` applied to what is not plain."""
     if isinstance(value, dict):
         members = {}
-        for name in sorted(value, key=_sort_name):
-            members[_plain_if_json(name)] = _map_leaves(value[name], change)
+        for key in sorted(value, key=_sort_name):
+            name, member = key if type(key) is str else _plain_if_json(key), value[key]
+            members[name] = member if type(member) in _PLAIN else _map_leaves(member, change)
         return members
     if isinstance(value, list | tuple):
-        return [_map_leaves(each, change) for each in value]
+        return [each if type(each) in _PLAIN else _map_leaves(each, change) for each in value]
     return change(value)
 
 
@@ -121,8 +112,9 @@ def _sort_name(name: object) -> str:
 
 def _plain_if_json(value: object) -> Any:
     """Turn a member of ``TextChoices``, say, into its value. Other objects stay, so a key can name their attributes."""
-    with suppress(NotStorable):
-        return as_document(value, "argument")
+    if isinstance(value, str | int | float):
+        with suppress(NotStorable):
+            return as_document(value, "argument")
     return value
 
 
@@ -142,37 +134,11 @@ def as_key(identifier: object) -> str:
     return f"{quoted[:180]}#{framed_digest(quoted).hex()}"
 
 
-def as_compared(arguments: Mapping[str, Any], *, unified: bool = True, ignored: Collection[str] = ()) -> bytes:
-    """Return the JSON by which calls are compared. A form has 1.5 and local time where a row has 1.50 and UTC.
-
-    :param unified: write equal decimals, and equal times, in the same way.
-    :param ignored: the names of types to treat as if they were not registered.
-    :raises NotStorable: an argument has no conversion.
-    """
-    encoded = encode_arguments(arguments, ignored)
-    if unified:
-        ambiguous = [entry for entry in encoded.types if entry[1] in _TYPES_WITH_SPELLINGS]
-        if ambiguous:
-            # Only these values are decoded. All others stay JSON.
-            values = decode(Encoded(encoded.document, ambiguous))
-            encoded = encode_arguments(_map_leaves(values, _unify))
-    return json.dumps(encoded.document).encode()
-
-
-def _unify(value: object) -> object:
-    with suppress(ArithmeticError):  # such as datetime.max in another zone
-        if isinstance(value, Decimal):
-            return value.normalize(Context(prec=MAX_PREC))
-        if isinstance(value, datetime) and value.utcoffset() is not None:
-            return value.astimezone(timezone.utc)
-    return value
-
-
 def _spell(value: Decimal | date) -> str:
     """Return one text for equal values, or each of their spellings would be a key of its own."""
     if isinstance(value, Decimal):
-        return format(_refuse_endless(_unify(value)), "f")  # 100, not 1E+2
-    return format(_unify(value))
+        return format(_refuse_endless(unify(value)), "f")  # 100, not 1E+2
+    return format(unify(value))
 
 
 _LARGEST_EXPONENT = 10_000
@@ -183,67 +149,6 @@ def _refuse_endless(value: Any) -> Any:
     if isinstance(value, Decimal) and abs(value.adjusted()) > _LARGEST_EXPONENT:
         raise BeyondLimit("A decimal in the key", f"has an exponent beyond {_LARGEST_EXPONENT}")
     return value
-
-
-_MOST_SPELLINGS = 1024  # all of them for ten defaults
-
-
-def find_spellings(arguments: Mapping[str, Any], signature: Signature) -> Iterator[dict[str, Any]]:
-    """Yield the arguments of the calls that differ only in which defaults they spell out.
-
-    Records have the arguments as they were passed, so that a function can get a new parameter with a default.
-    """
-    defaults = {}
-    for name, default in _find_defaults(signature).items():
-        with suppress(NotStorable):  # The default may be a sentinel, such as object().
-            passed = arguments.get(name, default)
-            if as_compared({name: passed}) == as_compared({name: default}):
-                defaults[name] = default
-    others = {name: value for name, value in arguments.items() if name not in defaults}
-    for spelled in islice(_find_subsets(defaults), _MOST_SPELLINGS):
-        yield others | spelled
-
-
-def _find_subsets(defaults: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yield the smallest and largest subsets first, because most callers spell out few defaults, or nearly all."""
-    count = len(defaults)
-    sizes = sorted(range(count + 1), key=lambda size: min(size, count - size))
-    for size in sizes:
-        for subset in combinations(defaults.items(), size):
-            yield dict(subset)
-
-
-def find_equivalents(arguments: Mapping[str, Any], signature: Signature) -> Iterator[bytes]:
-    """Yield each JSON that an earlier call with the same meaning may have been compared by."""
-    for spelled in find_spellings(arguments, signature):
-        for ignored in islice(_find_later_types(spelled), _MOST_REGISTRATIONS):
-            for unified in (True, False):  # An earlier call may have passed str(amount).
-                yield as_compared(spelled, unified=unified, ignored=ignored)
-
-
-_MOST_REGISTRATIONS = 64  # all combinations of six types
-
-
-def _find_later_types(arguments: Mapping[str, Any]) -> Iterator[frozenset[str]]:
-    """Yield each set of types that the project may have registered only after the first call, first the empty set."""
-    candidates: list[frozenset[str]] = [frozenset()]
-    # The list grows in the loop: a class whose registration is ignored may show fields of further registered types.
-    for ignored in candidates:
-        try:
-            names = _find_type_names(arguments, ignored)
-        except NotStorable:
-            continue
-        yield ignored
-        for name in sorted(names):
-            is_of_project = "." in name
-            candidate = ignored | {name}
-            if is_of_project and candidate not in candidates:
-                candidates.append(candidate)
-
-
-def _find_type_names(arguments: Mapping[str, Any], ignored: Collection[str] = ()) -> set[str]:
-    encoded = encode_arguments(arguments, ignored)
-    return {name for _, name, *_ in encoded.types}
 
 
 def _validate_template(option: str, template: str, signature: Signature) -> None:
@@ -295,7 +200,8 @@ class _Template(Formatter):
         return _spell(value)
 
     def get_field(self, field_name: str, args: Any, kwargs: Any) -> Any:
-        value, argument_name = super().get_field(field_name, args, kwargs)
+        named = _keep_only(kwargs, _list_steps(field_name))  # The other arguments may be large.
+        value, argument_name = super().get_field(field_name, args, _map_leaves(named, _plain_if_json))
         if value is None or value == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
         # If the project converts Money itself, records of format 3 may have such a key, so it stays allowed.
@@ -309,8 +215,20 @@ class _Template(Formatter):
         return value, argument_name
 
 
+def _list_steps(field_name: str) -> list[str]:
+    _, name, items, *_ = _NAME_AND_ITEMS.split(field_name, maxsplit=1)
+    return [name, *re.findall(r"\w+", items)]
+
+
+def _keep_only(value: Any, steps: Sequence[str]) -> Any:
+    """Return nested dictionaries without the members that these names do not lead through."""
+    if steps and type(value) is dict and steps[0] in value:
+        return {steps[0]: _keep_only(value[steps[0]], steps[1:])}
+    return value
+
+
 def _needs_money_types(arguments: Mapping[str, Any]) -> bool:
-    used = _find_type_names(arguments)
+    used = encode_arguments(arguments).type_names
     return any(known.name in used for known in MONEY_TYPES.values())
 
 

@@ -17,6 +17,10 @@ def signature_of(function: Callable[..., Any]) -> Signature:
     return signature(function)
 
 
+def find_defaults(of: Signature) -> dict[str, Any]:
+    return {name: each.default for name, each in of.parameters.items() if each.default is not each.empty}
+
+
 def find_misfit(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> str | None:
     """Return why the signature of a function does not take these arguments, or None."""
     try:

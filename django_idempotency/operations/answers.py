@@ -13,8 +13,8 @@ from ..core.errors import LoggableError, NeedsReview, without_arguments
 from ..core.policy import ResolvedPolicy
 from ..core.progress import Step
 from ..core.states import RecordedResponse
-from ..core.values.codec import Encoded, as_stored, decode, encode
-from ..core.values.documents import NotStorable
+from ..core.values.codec import Encoded, as_stored, decode_in_place, encode
+from ..core.values.documents import NotStorable, read_document, write_document
 from ..core.wording import spell_duration
 from .definitions import CallOptions, Definition
 from .hold_reasons import name_step
@@ -49,6 +49,8 @@ RUN = "RUN"
 _TYPED = b"typed:"
 """Begins a body that has types. It is no JSON, so a worker of format 2 fails instead of returning text for a number."""
 
+_JSON = ("Content-Type", "application/json")
+
 
 def is_of_function(scope: str) -> bool:
     return scope.endswith(f":{RUN}")
@@ -60,18 +62,23 @@ def as_response(
     """Return the response that has ``data`` as its body: in JSON, and with its types if a function has the scope."""
     if status in WITHOUT_CONTENT:
         return RecordedResponse(status, tuple(headers), b"")
-    encoded = encode(data, "the result", in_order=False, for_column=False, with_classes=is_of_function(scope))
-    if encoded.types and is_of_function(scope):
-        return RecordedResponse(status, tuple(headers), _TYPED + json.dumps([encoded.document, encoded.types]).encode())
-    body = json.dumps(encoded.document, separators=(",", ":")).encode()
-    return RecordedResponse(status, (("Content-Type", "application/json"), *headers), body)
+    if is_of_function(scope):
+        return as_function_response(status, encode(data, "the result", in_order=False, for_column=False), headers)
+    encoded = encode(data, "the result", in_order=False, for_column=False, with_classes=False)
+    return RecordedResponse(status, (_JSON, *headers), json.dumps(encoded.document, separators=(",", ":")).encode())
+
+
+def as_function_response(status: int, encoded: Encoded, headers: Sequence[tuple[str, str]] = ()) -> RecordedResponse:
+    if encoded.types:
+        return RecordedResponse(status, tuple(headers), _TYPED + write_document([encoded.document, encoded.types]))
+    return RecordedResponse(status, (_JSON, *headers), write_document(encoded.document))
 
 
 def read_body(body: bytes) -> Any:
     """Return the data that :func:`as_response` has got."""
     if body.startswith(_TYPED):
-        return decode(Encoded(*json.loads(body.removeprefix(_TYPED))))
-    return json.loads(body) if body else None
+        return decode_in_place(*read_document(body.removeprefix(_TYPED)))
+    return read_document(body) if body else None
 
 
 def pack_response(

@@ -16,6 +16,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import Enum
+from functools import partial
 from typing import Any, TypeAlias
 
 from .classes import is_pydantic, list_unset, rebuild, take_apart
@@ -32,7 +33,7 @@ from .documents import (
 )
 from .money import MONEY_TYPES, find_money_type
 from .places import abbreviate_if_long, visit_places
-from .registry import BUILT_IN, ValueType, class_named, find_class_name, find_functions, type_named
+from .registry import BUILT_IN, BUILT_IN_CLASSES, ValueType, class_named, find_class_name, find_functions, type_named
 
 _Place: TypeAlias = tuple[str | int, ...]
 _CheckField: TypeAlias = Callable[[_Place], None]
@@ -49,6 +50,10 @@ class Encoded:
     document: Any
     types: list[list[Any]]
     """Each entry is ``[place, type name, *details]``. A place is the keys and positions that lead to a value."""
+
+    @property
+    def type_names(self) -> set[str]:
+        return {entry[1] for entry in self.types}
 
 
 def encode(
@@ -76,11 +81,11 @@ def encode(
 
 
 def encode_arguments(arguments: Mapping[str, Any], ignored: Collection[str] = ()) -> Encoded:
-    """Return arguments as they are compared. They are not stored, so their places are never abbreviated.
+    """Return arguments as they are compared. Members are not sorted, and places are never abbreviated.
 
     :param ignored: the names of types to treat as if they were not registered.
     """
-    encoder = _Encoder("arguments", in_order=True, for_column=False, with_classes=False, ignored=ignored)
+    encoder = _Encoder("arguments", in_order=False, for_column=False, with_classes=False, ignored=ignored)
     return Encoded(encoder.encode(arguments, (), DEEPEST), encoder.types)
 
 
@@ -88,10 +93,15 @@ def decode(encoded: Encoded) -> Any:
     """:raises UnknownType: a type is not registered. Nothing is ever imported by a stored name."""
     if not encoded.types:
         return encoded.document
-    root = [copy_deeply(encoded.document)]
-    for container, key, (name, *details) in visit_places(root, encoded.types):
-        read = _DECODERS.get(name) or type_named(name).decode
-        container[key] = read(container[key], *details)
+    return decode_in_place(copy_deeply(encoded.document), encoded.types)
+
+
+def decode_in_place(document: Any, types: list[list[Any]]) -> Any:
+    """As :func:`decode`, for a caller who does not need the document any more."""
+    root = [document]
+    for container, key, entry in visit_places(root, types):
+        read = _DECODERS.get(entry[1]) or type_named(entry[1]).decode
+        container[key] = read(container[key], *entry[2:])
     return root[0]
 
 
@@ -107,15 +117,20 @@ def as_stored(
 
     :raises NotStorable: it cannot be stored, or would not come back.
     """
-    encoded = encode(value, path, in_order=in_order, with_classes=with_classes, check_field=check_field)
+    encoder = partial(encode, path=path, in_order=in_order, with_classes=with_classes)
+    return read_back(encoder(value, check_field=check_field), path, encoder)
+
+
+def read_back(encoded: Encoded, path: str, encoder: Callable[[Any], Encoded]) -> Any:
+    """Return the value that a later run will read. ``encoder`` is the function that has returned ``encoded``.
+
+    :raises NotStorable: the value would not come back.
+    """
     try:
         copy = decode(encoded)
     except Exception as error:
         raise NotStorable(f"{path} has a registered type whose decode raised {type(error).__name__}.") from error
-    if all(entry[1] in BUILT_IN for entry in encoded.types):
-        return copy
-    encoded_again = encode(copy, path, in_order=in_order, with_classes=with_classes)
-    if encoded_again.document != encoded.document:
+    if not encoded.type_names <= BUILT_IN.keys() and encoder(copy).document != encoded.document:
         raise NotStorable(f"{path} has a registered type whose decode does not undo its encode.")
     return copy
 
@@ -186,6 +201,11 @@ class _Encoder:
             return self._encode_items(value, place, self._enter(place, room))
         if cls is str:
             return self._encode_text(value, place)
+        if known := BUILT_IN_CLASSES.get(cls):  # Each of these becomes a text that needs no escapes.
+            self._enter(place, room)
+            text = self._convert(value, known.encode, place)
+            self.types.append([place, known.name, *known.details(value)])
+            return text
         name = find_class_name(cls)
         if name is None:
             return self.encode_by_kind(value, place, room)

@@ -5,10 +5,13 @@
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from decimal import Decimal
 from typing import Any
+
+import msgspec
 
 from ..errors import LoggableError
 from ..wording import visible
@@ -72,6 +75,20 @@ def sorted_by_name(document: Any) -> Any:
     if isinstance(document, list):
         return [sorted_by_name(member) for member in document]
     return document
+
+
+def write_document(document: Any) -> bytes:
+    try:
+        return msgspec.json.encode(document)
+    except UnicodeEncodeError:  # Only json writes and reads half a surrogate pair.
+        return json.dumps(document).encode()
+
+
+def read_document(text: bytes) -> Any:
+    try:
+        return msgspec.json.decode(text)
+    except ValueError:
+        return json.loads(text)
 
 
 def is_storable(text: str) -> bool:

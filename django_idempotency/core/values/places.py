@@ -42,25 +42,30 @@ def _count_shared_steps(place: Sequence[str | int], previous: Sequence[str | int
 
 
 def visit_places(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any, Any, list[Any]]]:
-    """Yield for each entry the container of its value, the key or position in it, and ``[name, *details]``.
+    """Yield for each entry the container of its value, the key or position in it, and the entry.
 
     :param root: a list that has only the document, so that the document itself can be replaced.
     """
-    is_abbreviated = types[:1] == [_ABBREVIATED]
-    if is_abbreviated:
-        types = types[1:]
+    if types[:1] == [_ABBREVIATED]:
+        yield from _visit_abbreviated(root, types[1:])
+        return
+    for entry in types:
+        container, key = root, 0
+        for step in entry[0]:
+            container, key = container[key], step
+        yield container, key, entry
+
+
+def _visit_abbreviated(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any, Any, list[Any]]]:
     # The values on the way are kept, because each look-up of a long key would compare all of it.
     keys: list[Any] = [0]
     values = [root, root[0]]
-    for place, *rest in types:
-        shared = 0
-        steps = place
-        if is_abbreviated:
-            shared, *steps = place
+    for entry in types:
+        shared, *steps = entry[0]
         # Go back to the last shared step. The offsets keep the entries for the root and the document.
         del keys[shared + 1 :]
         del values[shared + 2 :]
         for step in steps:
             keys.append(step)
             values.append(values[-1][step])
-        yield values[-2], keys[-1], rest
+        yield values[-2], keys[-1], entry

@@ -63,8 +63,7 @@ def _read_duration(text: str) -> timedelta:
 
 _BYTES = ValueType("bytes", lambda value: b64encode(value).decode(), b64decode)
 
-# A class that is registered without functions has only its name here.
-_types: dict[type, ValueType | str] = {
+BUILT_IN_CLASSES: dict[type, ValueType] = {
     Decimal: ValueType("decimal", str, Decimal),
     UUID: ValueType("uuid", str, UUID),
     datetime: ValueType("datetime", datetime.isoformat, _read_datetime, _name_zone),
@@ -76,8 +75,11 @@ _types: dict[type, ValueType | str] = {
     memoryview: _BYTES,
 }
 
-BUILT_IN = {known.name: known for known in _types.values() if isinstance(known, ValueType)}
+BUILT_IN = {known.name: known for known in BUILT_IN_CLASSES.values()}
 """The types that every process has, by name. Each ``decode`` undoes its ``encode``."""
+
+# A class that is registered without functions has only its name here.
+_types: dict[type, ValueType | str] = {**BUILT_IN_CLASSES}
 
 
 def register_type(

@@ -35,6 +35,8 @@ _PRODUCTS = ("Steel bolt M8, zinc-plated", "Café crème, 1 kg", "USB-C cable, 2
 
 _READERS: dict[str, Callable[[str], Any]] = {"id": UUID, "price": Decimal, "added_at": datetime.fromisoformat}
 
+_KEY = "order-{order}"
+
 _BACKEND = PostgresBackend.from_url(direct_url())
 
 _numbers = count()
@@ -50,6 +52,10 @@ def list_rows() -> Iterator[Row]:
             for is_result, part in ((False, "arguments"), (True, "a result")):
                 prepare = partial(compare, _protect, is_typed=is_typed, is_result=is_result)
                 yield Row(f"@once, 4.7 kB of {kind} as {part}, {case}", "idemkit", prepare)
+        by_callable = partial(_protect, key=lambda order, **_: f"order-{order}")
+        yield Row(
+            f"@once, 4.7 kB of JSON as arguments of a callable key, {case}", "idemkit", partial(compare, by_callable)
+        )
         yield Row(f"async @once, 4.7 kB of JSON as arguments, {case}", "idemkit", partial(compare, _protect_async))
         yield Row(f"IdempotentTask, 4.7 kB of JSON as arguments, {case}", "idemkit", partial(compare, _protect_task))
     yield Row("@once, ten defaults, a key reused with 4.7 kB of other arguments", "a new call", _compare_reuse)
@@ -112,11 +118,11 @@ def _compare(
     return probe(ours), probe(theirs)
 
 
-def _protect(result: Any, config: MethodConfig) -> tuple[Any, Any]:
+def _protect(result: Any, config: MethodConfig, key: Any = _KEY) -> tuple[Any, Any]:
     def book(order: int, lines: Any) -> Any:
         return result
 
-    return _once(book), idempotent_sync(backend=_BACKEND, config=config)(book)
+    return _once(book, key), idempotent_sync(backend=_BACKEND, config=config)(book)
 
 
 def _protect_async(result: Any, config: MethodConfig) -> tuple[_Call, _Call]:
@@ -135,8 +141,8 @@ def _protect_task(result: Any, config: MethodConfig) -> tuple[_Call, _Call]:
     return app.task(ours, name="ours", base=IdempotentTask, shared=False), app.task(theirs, name="theirs", shared=False)
 
 
-def _once(function: Callable[..., Any]) -> Any:
-    return once(key="order-{order}", name=f"bench.book.{next(_numbers)}")(function)
+def _once(function: Callable[..., Any], key: Any = _KEY) -> Any:
+    return once(key=key, name=f"bench.book.{next(_numbers)}")(function)
 
 
 def _compare_reuse(scale: int) -> tuple[Probe, Probe]:
