@@ -12,11 +12,10 @@ from .core.errors import (
     StoreUnavailable,
 )
 from .core.fingerprint import FingerprintRules
-from .core.lazy_modules import import_attribute
+from .core.lazy_modules import import_attribute, import_export
 from .core.outcome_rules import Decision, OutcomeRules
 from .core.policy import BodyCodec, IdempotencyPolicy, PolicyError
 from .core.states import IdempotencyMode
-from .core.values.registry import register_type
 
 __version__ = "0.9.0"
 
@@ -43,7 +42,13 @@ _DOCUMENTED_MODULES = (
     "recovery routers schedules scopes signals signatures stripe tasks testing urls webhooks"
 )
 
-if not TYPE_CHECKING:  # A type checker would accept every misspelled name.
+_EXPORTS = {"register_type": ".core.values.registry.register_type"}
+
+if TYPE_CHECKING:
+    from .core.values.registry import register_type
+else:  # A type checker would accept every misspelled name.
 
     def __getattr__(name: str) -> object:
+        if name in _EXPORTS:
+            return import_export(__name__, name, _EXPORTS)
         return import_attribute(__name__, name, _DOCUMENTED_MODULES.split())

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache, cached_property, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -37,8 +37,7 @@ from .core.states import IdempotencyMode
 from .core.wording import spell_duration
 
 
-@dataclass(frozen=True)
-class Setting:
+class Setting(NamedTuple):
     """One key of ``IDEMPOTENCY``.
 
     :param validate: called with the name and a value; returns the value in the form in which it is used.

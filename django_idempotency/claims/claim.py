@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from django.db import Error as DatabaseFailure, IntegrityError, connections
@@ -91,8 +91,7 @@ class HandlerResult:
     is_refusal: bool = False
 
 
-@dataclass
-class Reporter:
+class Reporter(NamedTuple):
     """Reports the outcomes of a keyed request after its transactions, because a receiver may query the database."""
 
     endpoint: str

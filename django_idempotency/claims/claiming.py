@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from math import ceil
 from time import sleep
+from typing import NamedTuple
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
@@ -62,8 +63,7 @@ _POLL_INTERVAL = 0.1
 """Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
 
 
-@dataclass
-class Replay:
+class Replay(NamedTuple):
     """The recorded response to send. The handler must not run."""
 
     response: RecordedResponse

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
+from typing import NamedTuple
 
 from ..core.outcome_rules import Decision
 from ..transactions.writes import Written
@@ -59,8 +60,7 @@ class TransactionHealth:
     """The aliases that Django would roll back without a key, as it does after an exception in the REST framework."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Facts:
+class Facts(NamedTuple):
     """What is known once the view has its response."""
 
     rule: Decision
@@ -70,9 +70,6 @@ class Facts:
 
     raised: bool
     """An exception handler made the response from an exception of the view."""
-
-    is_made_up_for: bool = False
-    """The exception handler has written and answered with a success, as when it creates a missing row."""
 
     may_have_saved: bool
     """The response is a page with form errors, which may also tell the user that something was saved."""
@@ -95,6 +92,9 @@ class Facts:
 
     It is asked only if needed: a fault that is found is remembered, though a streamed response may yet close its block.
     """
+
+    is_made_up_for: bool = False
+    """The exception handler has written and answered with a success, as when it creates a missing row."""
 
     @property
     def is_success(self) -> bool:

@@ -6,8 +6,6 @@ import hashlib
 import re
 import uuid
 
-import http_sf
-
 from .errors import MalformedKey
 
 # The draft leaves the length to the server. Vendors that document a limit allow 255, and every database can index
@@ -109,6 +107,8 @@ def require_uuid(key: str) -> None:
 
 
 def _parse_quoted(value: str) -> str:
+    import http_sf  # Most clients send no quotes, and a worker starts faster without it.
+
     try:
         parsed = http_sf.parse(value.encode("ascii"), tltype="item")
     except http_sf.StructuredFieldError:

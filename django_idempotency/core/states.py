@@ -18,7 +18,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
 if TYPE_CHECKING:
@@ -103,8 +103,7 @@ class Record:
         return has_expired and self.progress is None and self.mode is not IdempotencyMode.ATOMIC
 
 
-@dataclass(frozen=True)
-class ClaimVersion:
+class ClaimVersion(NamedTuple):
     """The version of a claim that a person has seen before deciding about it.
 
     An owner, the renewal of its lease and a sweeper each change one of these fields. So a decision about an outdated

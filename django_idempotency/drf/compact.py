@@ -7,7 +7,6 @@ The id is stored as a pseudo-header. A release that does not know it sees a reco
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -44,7 +43,7 @@ _BODY_HEADERS = {
 
 def with_compact_records(plan: Plan, view: Any) -> Plan:
     """Return the plan for the request that ``view`` serves."""
-    return replace(plan, capture=partial(_capture, view), replay=partial(_replay, view))
+    return plan._replace(capture=partial(_capture, view), replay=partial(_replay, view))
 
 
 def _capture(view: Any, response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedResponse:

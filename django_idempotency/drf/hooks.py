@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from django.http import HttpResponse
 from rest_framework.negotiation import DefaultContentNegotiation
 from rest_framework.request import Request
 from rest_framework.settings import api_settings
-from rest_framework.versioning import NamespaceVersioning, QueryParameterVersioning, URLPathVersioning
 from rest_framework.views import APIView
 
 from ..conf import current
@@ -85,13 +84,8 @@ def read_view_content(
 ) -> Content:
     # A retry may ask for another format or version of the response. If the view does not choose them by the URL, an
     # argument named "format" or "version" means something else, and is compared.
-    scheme = getattr(request, "versioning_scheme", None)  # An initial() without super() has not set it.
-    if not getattr(scheme, "allowed_versions", None):
-        scheme = None
     format_argument, format_parameter = _find_format(view, request)
-    version_argument = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
-    version_parameter = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
-    version = request.version if isinstance(scheme, NamespaceVersioning) else view.kwargs.get(version_argument)
+    version_argument, version_parameter, version = _find_version(view, request)
     suffix = view.kwargs.get(format_argument)
     return read_content(
         django_request(request),
@@ -105,6 +99,20 @@ def read_view_content(
         suffix=f".{suffix}" if suffix else None,
         version=version,
     )
+
+
+def _find_version(view: Hooks, request: Request) -> tuple[str | None, str | None, Any]:
+    """Return the URL's argument and query parameter that choose the version, and the version in the path, if any."""
+    scheme = getattr(request, "versioning_scheme", None)  # An initial() without super() has not set it.
+    if not getattr(scheme, "allowed_versions", None):
+        return None, None, None
+    # Only a project with versions needs it, and it imports the REST framework's template tags.
+    from rest_framework.versioning import NamespaceVersioning, QueryParameterVersioning, URLPathVersioning
+
+    argument = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
+    parameter = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
+    version = request.version if isinstance(scheme, NamespaceVersioning) else view.kwargs.get(argument)
+    return argument, parameter, version
 
 
 def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from typing import Any
 
 from django.http import HttpRequest
@@ -49,14 +49,13 @@ class ViewPatches:
 
     def _replace_handlers(self, handle: Handler) -> None:
         view = self._view
+        cls: type = type(view)
         # All unsafe methods, because the view may still change request.method, for example from an override header.
         for method in {*UNSAFE_HANDLERS, self._sent_method}:
             if method not in view.http_method_names:  # Not a set operation: ("post"), a string, works there too.
                 continue
             # self.post may be a blog post, or a property that needs the authenticated user. Do not evaluate that.
-            declared = getattr(type(view), method, None)
-            is_property = declared is not None and isinstance(declared, _PROPERTIES)
-            if is_property and method != str(self._request.method).lower():
+            if _is_property(cls, method) and method != str(self._request.method).lower():
                 continue
             handler = getattr(view, method, None)
             if callable(handler) and not isinstance(handler, _GuardedHandler):
@@ -74,6 +73,11 @@ class ViewPatches:
             attributes.pop(name, None)
             if name in self._originals:
                 attributes[name] = self._originals[name]
+
+
+@lru_cache(maxsize=1024)  # Asking a class for an attribute that it lacks is slow.
+def _is_property(cls: type, name: str) -> bool:
+    return isinstance(getattr(cls, name, None), _PROPERTIES)
 
 
 def is_guarded(view: APIView) -> bool:

@@ -7,7 +7,7 @@ that mark to each request. If the mixin has not, the handler refuses to run.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
@@ -27,11 +27,11 @@ from .hooks import Hooks, has_key_hook
 UNSAFE_HANDLERS = frozenset(map(str.lower, UNSAFE_METHODS))
 
 
-@dataclass(frozen=True, eq=False)
 class Mark:
     """The attribute that ``@idempotent`` sets on a handler. Marks are compared by identity, not by policy."""
 
-    policy: IdempotencyPolicy
+    def __init__(self, policy: IdempotencyPolicy) -> None:
+        self.policy = policy
 
     def override(self, base: IdempotencyPolicy | None) -> IdempotencyPolicy:
         """Return the policy of the view with the fields that the mark sets.

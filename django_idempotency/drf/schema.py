@@ -8,7 +8,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from copy import copy, deepcopy
-from dataclasses import dataclass
 from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
 
@@ -64,7 +63,6 @@ def _is_spectacular_schema(schema: object) -> bool:
     return module is not None and isinstance(schema, module.AutoSchema)
 
 
-@dataclass(frozen=True)
 class _SchemaDescriptor:
     """Adds the contract to whatever schema an instance of the view has, such as the one of its handler.
 
@@ -72,8 +70,9 @@ class _SchemaDescriptor:
     subclasses from that one, and fails if it meets a class of ours twice.
     """
 
-    replaced: ViewInspector | None
-    """The schema that the class has declared, or None if it inherits one."""
+    def __init__(self, replaced: ViewInspector | None) -> None:
+        self.replaced = replaced
+        """The schema that the class has declared, or None if it inherits one."""
 
     def __get__(self, view: Any, owner: type) -> Any:
         declared = _find_declared(owner)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from typing import NamedTuple
 
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
@@ -19,8 +20,7 @@ from .responses import capture, replay
 from .special_cases.forms import choose_double_click_wait
 
 
-@dataclass(frozen=True)
-class Plan:
+class Plan(NamedTuple):
     """How the requests to one endpoint are handled.
 
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
@@ -82,11 +82,11 @@ def plan_for(
         if is_webhook:
             from .special_cases.deliveries import replay_delivery
 
-            plan = replace(plan, replay=replay_delivery)
+            plan = plan._replace(replay=replay_delivery)
         policy.derived[case] = plan
     elif resolved.verify is not None:
         # The method is not protected, but must not bypass the signature check. Borrow any method's plan to refuse it.
         usual = plan_for(policy, view, min(resolved.methods), action)
         if usual:  # Not cached, because a client can invent any number of methods.
-            plan = replace(usual, refuses_method=True)
+            plan = usual._replace(refuses_method=True)
     return plan

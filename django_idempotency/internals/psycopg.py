@@ -32,11 +32,11 @@ def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
 
 def execute_with_begin(cursor: Any, statement: str, arguments: Any) -> None:
     """Send BEGIN with a statement, whose result is the next one. The driver must not send its own."""
-    driver: Any = cursor.connection
+    driver: Any = cursor.db.connection
     driver._autocommit = True
     try:
         cursor.execute(f"BEGIN; {statement}", arguments)
-        cursor.nextset()
+        cursor.cursor.nextset()  # The look-up through Django's wrapper is slow.
     finally:
         driver._autocommit = False
 

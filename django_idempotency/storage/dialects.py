@@ -5,14 +5,12 @@ In a template, ``{}`` stands for the next argument. A ``%`` is doubled, because 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db.models import DateTimeField, FloatField, Func, IntegerField
 
 
-@dataclass(frozen=True)
-class Dialect:
+class Dialect(NamedTuple):
     now: str
     later: str
     """Adds seconds, the second argument, to a time."""

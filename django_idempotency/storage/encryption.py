@@ -6,7 +6,7 @@ An encrypted value consists of a mark, the id of its key, a salt, a nonce, and t
 from __future__ import annotations
 
 import os
-from functools import cache, lru_cache
+from functools import lru_cache
 from struct import Struct
 from time import monotonic
 from typing import TYPE_CHECKING
@@ -54,15 +54,15 @@ def encrypt(data: bytes, *, bound_to: str) -> bytes:
 def _make_cipher(key: EncryptionKey, hour: float) -> tuple[bytes, AESGCM]:  # noqa: ARG001 - it renews the cache
     """Derive a new AES key each hour. With random nonces, one is safe for 2**32 values, far more than an hour has."""
     salt = os.urandom(_SALT_SIZE)
-    return salt, _import_cipher()(key.derive_cipher_key(salt))
+    return salt, _derive_cipher(key, salt)
 
 
-@cache
-def _import_cipher() -> type[AESGCM]:
-    """A process that never meets a key starts faster without the library."""
+@lru_cache  # All values that a process writes within an hour have one salt.
+def _derive_cipher(key: EncryptionKey, salt: bytes) -> AESGCM:
+    # A process that never meets a key starts faster without the library.
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    return AESGCM
+    return AESGCM(key.derive_cipher_key(salt))
 
 
 def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
@@ -80,7 +80,7 @@ def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
     _, key_id, salt, nonce = _HEAD.unpack(head)
     from cryptography.exceptions import InvalidTag
 
-    cipher = _import_cipher()(require_key(key_id).derive_cipher_key(salt))
+    cipher = _derive_cipher(require_key(key_id), salt)
     try:
         return cipher.decrypt(nonce, ciphertext, head + bound_to.encode())
     except InvalidTag:

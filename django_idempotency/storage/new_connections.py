@@ -28,7 +28,7 @@ from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
 from ..transactions import sqlstates
 from ..transactions.errors import is_cut_short, is_in_broken_transaction, sqlstate
-from ..transactions.resets import ONLY_LOCAL_SETTINGS
+from ..transactions.state import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
 from .round_trips import Extras, execute_after
@@ -227,7 +227,8 @@ def _claim_plainly(connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAns
             # The function can tell a concurrent claim from a locked table, and can replay on a server that is
             # read-only.
             raise _RolledBack from None
-        rows = {query: _next_row(cursor) for query in (_PREPARE, *_CLAIM_QUERIES)}
+        with connection.wrap_database_errors:  # From the driver's cursor: each look-up through Django's is slow.
+            rows = {query: _next_row(cursor.cursor) for query in (_PREPARE, *_CLAIM_QUERIES)}
     backend_pid, primary, isolation, *_ = rows[_PREPARE]
     if rows[_INSERT] and not rows[_SEARCH_AGAIN]:
         return ClaimAnswer(Verdict.CLAIMED, backend_pid=backend_pid, primary=primary)

@@ -425,7 +425,7 @@ def _first(cursor: Any) -> Record | None:
 def _record(id: UUID, text: str, body: bytes | None = None) -> Record:
     """Read the JSON that ``sql/record_v2.sql`` makes."""
     standing = json.loads(text)
-    sweep_after = parse_datetime(standing["sweep_after"] or "")
+    sweep_after = standing["sweep_after"] and parse_datetime(standing["sweep_after"])
     columns = standing | {
         "id": id,
         "fingerprint": bytes.fromhex(standing["fingerprint"]),

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from typing import TYPE_CHECKING
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -16,7 +17,9 @@ from ..internals.django.db_patches import Patches
 from .advisory_locks import LockKeeper
 from .connecting import connect_outside_transaction
 from .request import RequestTransactions
-from .resets import Resets
+
+if TYPE_CHECKING:
+    from .resets import Resets
 
 
 class ConnectionGuards:
@@ -50,6 +53,8 @@ class ConnectionGuards:
 
     def record_resets(self) -> None:
         """Record statements such as ``RESET ROLE``. Call this after the handler, if more project code follows."""
+        from .resets import Resets  # After most handlers, none follows.
+
         self._resets = self._resets or Resets()
         self._resets.watch(block.connection for block in self._transactions.blocks.values())
 

@@ -21,13 +21,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
-from .state import execute_unwrapped
+from .state import ONLY_LOCAL_SETTINGS, execute_unwrapped
 from .statements import split
 
 logger = logging.getLogger("django_idempotency")
-
-ONLY_LOCAL_SETTINGS = "/* django_idempotency: local settings */"
-"""Marks SQL of this package whose settings all end with the transaction."""
 
 # A SET to a value is never repeated: the project may have rolled one back on purpose, and django-tenants remembers what
 # it has sent. It may have been meant as a reset, though, so its connection must not serve another request.

@@ -18,6 +18,9 @@ from ..internals.psycopg import ACTIVE, IDLE, IN_TRANSACTION, UNKNOWN, status_of
 
 logger = logging.getLogger("django_idempotency")
 
+ONLY_LOCAL_SETTINGS = "/* django_idempotency: local settings */"
+"""Marks SQL of this package whose settings all end with the transaction."""
+
 
 def is_autocommit_off(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the project has switched autocommit off, so that ``atomic()`` would end without a COMMIT."""

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
 from enum import Enum, auto
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
@@ -56,8 +55,7 @@ class Written(Enum):
     """What a retry must not repeat."""
 
 
-@dataclass(frozen=True)
-class _Changes:
+class _Changes(NamedTuple):
     """What the statements on one connection have left behind."""
 
     effect_table: str | None = None  # The first table of the project that the handler has written to.
@@ -100,12 +98,12 @@ class _Log:
         changes = self.changes
         self.has_seen_write |= bool(tables)
         if by_handler and (of_project := [table for table in tables if not statements.is_bookkeeping(table)]):
-            self.changes = replace(changes, effect_table=min(of_project))
+            self.changes = changes._replace(effect_table=min(of_project))
         elif tables:
-            self.changes = replace(changes, incidental_tables=changes.incidental_tables | tables)
+            self.changes = changes._replace(incidental_tables=changes.incidental_tables | tables)
         elif by_handler:
             called_names = changes.called_names.union(statements.find_called_names(statement))
-            self.changes = replace(changes, called_names=called_names)
+            self.changes = changes._replace(called_names=called_names)
 
     def has_called_routine(self) -> bool:
         if not self.changes.called_names or self.connection.vendor not in ("mysql", "postgresql"):

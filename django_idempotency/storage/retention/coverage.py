@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import logging
 import time
-from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -85,8 +84,7 @@ def _advice(alias: str, command: str = "partitions") -> str:
     return f"Run manage.py idempotency {command} --database {alias} as the owner of the table."
 
 
-@dataclass(frozen=True)
-class MadeAhead:
+class MadeAhead(NamedTuple):
     """The partitions that were created (in a dry run: would be), and how far all of them reach."""
 
     intervals: list[Interval]

@@ -6,8 +6,8 @@ Each partition holds the sealed records that expire in one *interval* of whole d
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from typing import NamedTuple
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _DAY = timedelta(days=1)
@@ -27,8 +27,7 @@ _NOTICE = timedelta(days=2)
 _BETWEEN_RUNS = timedelta(hours=27)
 
 
-@dataclass(frozen=True, order=True)
-class Interval:
+class Interval(NamedTuple):
     """Expiry times from ``lower`` up to, not including, ``upper``."""
 
     lower: datetime

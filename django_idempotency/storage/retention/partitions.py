@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...internals.django import db
 from .intervals import Interval, reach_of
-from .rules import Attachment, Partition
+
+if TYPE_CHECKING:
+    from .rules import Partition
 
 TABLE = "idempotency_key_sealed"
 MARK = "django_idempotency: partition of sealed keys"
@@ -95,6 +97,8 @@ $do$
 
 def list_partitions(connection: BaseDatabaseWrapper) -> list[Partition]:
     """Return all partitions of sealed records, whoever made them, and the detached ones that this app made."""
+    from .rules import Attachment, Partition  # A request only reads intervals, and needs no rules of pruning.
+
     with connection.cursor() as cursor:
         cursor.execute(_PARTITIONS, {"table": TABLE, "mark": MARK})
         return [
