@@ -16,8 +16,9 @@ from itertools import count, repeat
 from typing import Any
 from uuid import UUID
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import sync_to_async
 from celery import Celery
+from django.db import connections
 from idemkit import MethodConfig, PostgresBackend, idempotent, idempotent_sync
 from idemkit.core.sync_bridge import run_sync
 
@@ -59,7 +60,9 @@ def list_rows() -> Iterator[Row]:
         yield Row(f"async @once, 4.7 kB of JSON as arguments, {case}", "idemkit", partial(compare, _protect_async))
         yield Row(f"IdempotentTask, 4.7 kB of JSON as arguments, {case}", "idemkit", partial(compare, _protect_task))
     yield Row("@once, ten defaults, a key reused with 4.7 kB of other arguments", "a new call", _compare_reuse)
-    run_sync(_BACKEND.aclose())  # Its connections would keep the database from being dropped.
+    # These connections would keep the database from being dropped.
+    run_sync(_BACKEND.aclose())
+    run_sync(sync_to_async(connections.close_all)())
 
 
 def _make_lines(scale: int, *, is_typed: bool = False) -> list[dict[str, Any]]:
@@ -130,8 +133,8 @@ def _protect_async(result: Any, config: MethodConfig) -> tuple[_Call, _Call]:
         return result
 
     ours, theirs = _once(book), idempotent(backend=_BACKEND, config=config)(book)
-    # idemkit's pool belongs to the event loop of its synchronous decorator.
-    return async_to_sync(ours), lambda order, lines: run_sync(theirs(order, lines))
+    # Both run in the event loop that idemkit's pool belongs to.
+    return lambda *arguments: run_sync(ours(*arguments)), lambda *arguments: run_sync(theirs(*arguments))
 
 
 def _protect_task(result: Any, config: MethodConfig) -> tuple[_Call, _Call]:
