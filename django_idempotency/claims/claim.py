@@ -13,7 +13,6 @@ import logging
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar
-from dataclasses import dataclass
 from functools import partial
 from time import monotonic
 from typing import Any, NamedTuple
@@ -68,8 +67,7 @@ from .failures import TransactionHealth
 logger = logging.getLogger("django_idempotency")
 
 
-@dataclass
-class HandlerResult:
+class HandlerResult(NamedTuple):
     """The result of a view or a function.
 
     :param status: the status of the response, or 400 if it shows a form again because the input is wrong.

@@ -6,7 +6,6 @@ from datetime import datetime
 from typing import cast
 from uuid import UUID
 
-import http_sf
 from django.utils.dateparse import parse_datetime
 
 from ..core.errors import MalformedFirstSent
@@ -23,6 +22,8 @@ def parse_first_sent(raw: str) -> float:
     sent_at: datetime | None
     try:
         if value.startswith("@"):
+            import http_sf  # Few clients send this header, and a worker starts faster without it.
+
             item = http_sf.parse(value.encode("ascii"), tltype="item")
             sent_at, _parameters = cast("tuple[datetime, object]", item)
         else:

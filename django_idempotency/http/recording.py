@@ -149,7 +149,7 @@ def _effective_status(response: HttpResponseBase, exception: BaseException | Non
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
     declared = None if exception is None else declared_status(exception)
-    is_client_error = any(each in range(400, 500) for each in (response.status_code, declared))
+    is_client_error = 400 <= response.status_code < 500 or (declared is not None and 400 <= declared < 500)
     if is_client_error and response.has_header("Retry-After"):  # The client is asked to retry, as by a throttle.
         return 503
     if (declared or response.status_code) == 422 and _is_validation_error(exception):

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
@@ -23,9 +23,11 @@ from django.dispatch import receiver
 
 from ..core.contexts import contextmanager
 from ..internals.django import db
-from . import statements
 from .on_commit import has_new_hooks
 from .state import is_begun, is_busy
+
+if TYPE_CHECKING:
+    from .statement_logs import StatementLog
 
 _MOST_UNREAD = 50
 """How many statements are kept before they are parsed. The limit saves memory in a view that sends thousands."""
@@ -39,11 +41,6 @@ SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLo
 FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
 """
 
-_ROUTINES = """
-SELECT lower(routine_name) FROM information_schema.routines
-WHERE routine_schema NOT IN ('sys', 'pg_catalog', 'information_schema')
-"""
-
 
 class Written(Enum):
     NOTHING = auto()
@@ -53,67 +50,6 @@ class Written(Enum):
 
     EFFECT = auto()
     """What a retry must not repeat."""
-
-
-class _Changes(NamedTuple):
-    """What the statements on one connection have left behind."""
-
-    effect_table: str | None = None  # The first table of the project that the handler has written to.
-    incidental_tables: frozenset[str] = frozenset()
-    called_names: frozenset[str] = frozenset()  # Any of these may be a stored function that writes.
-
-
-class _Log:
-    """Follows the statements and the savepoints of one connection."""
-
-    has_seen_write = False
-    """Whether any statement has written, even one that was rolled back."""
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        self.connection = connection
-        self.changes = _Changes()
-        self._at_savepoint: dict[str, _Changes] = {}
-
-    def read(self, sql: object, rowcount: int, by_handler: bool) -> None:
-        parts = statements.split(statements.as_text(sql, self.connection))
-        for statement in parts:
-            if savepoint := statements.read_savepoint(statement):
-                self._follow(savepoint)
-                continue
-            if by_handler and self.changes.effect_table:
-                continue  # One effect of the handler is enough to know.
-            # Of several statements, the driver counts the rows of only one.
-            if rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement):
-                continue  # It has changed no row.
-            self._note(statement, by_handler)
-
-    def _follow(self, savepoint: statements.Savepoint) -> None:
-        if savepoint.is_rollback:
-            self.changes = self._at_savepoint.get(savepoint.name, self.changes)
-        else:
-            self._at_savepoint[savepoint.name] = self.changes
-
-    def _note(self, statement: str, by_handler: bool) -> None:
-        tables = set(statements.find_tables(statement))
-        changes = self.changes
-        self.has_seen_write |= bool(tables)
-        if by_handler and (of_project := [table for table in tables if not statements.is_bookkeeping(table)]):
-            self.changes = changes._replace(effect_table=min(of_project))
-        elif tables:
-            self.changes = changes._replace(incidental_tables=changes.incidental_tables | tables)
-        elif by_handler:
-            called_names = changes.called_names.union(statements.find_called_names(statement))
-            self.changes = changes._replace(called_names=called_names)
-
-    def has_called_routine(self) -> bool:
-        if not self.changes.called_names or self.connection.vendor not in ("mysql", "postgresql"):
-            return False
-        try:
-            with self.connection.cursor() as cursor:
-                cursor.execute(_ROUTINES)
-                return any(name in self.changes.called_names for (name,) in cursor.fetchall())
-        except DatabaseFailure:
-            return True
 
 
 class _Transaction:
@@ -132,7 +68,7 @@ class _Transaction:
         """Only SQLite counts them, also those that are rolled back."""
         return getattr(self.connection.connection, "total_changes", 0)
 
-    def ask_server(self, log: _Log) -> Written:
+    def ask_server(self, log: StatementLog) -> Written:
         """Return what has been written without a statement that shows it."""
         if self.connection.vendor != "postgresql":
             has_unseen_rows = self._count_changed_rows() > self._changed_rows and not log.has_seen_write
@@ -147,8 +83,7 @@ class _Transaction:
         # The claim's INSERT has given an id to each level but the innermost. Only a later write adds one more.
         if ids <= self._savepoints:
             return Written.NOTHING
-        unexplained = set(locked or ()) - log.changes.incidental_tables
-        return Written.INCIDENTAL if all(map(statements.is_bookkeeping, unexplained)) else Written.EFFECT
+        return Written.INCIDENTAL if log.explains(locked or ()) else Written.EFFECT
 
 
 class Writes(db.TransparentWrapper):
@@ -167,7 +102,7 @@ class Writes(db.TransparentWrapper):
     def __init__(self, in_transaction: Iterable[BaseDatabaseWrapper]) -> None:
         db.report_procedures()
         self._transactions = {each: _Transaction(each) for each in in_transaction}
-        self._logs: dict[BaseDatabaseWrapper, _Log] = {}
+        self._logs: dict[BaseDatabaseWrapper, StatementLog] = {}
         self._unread: list[tuple[BaseDatabaseWrapper, object, int, bool]] = []  # connection, sql, rowcount, by_handler
         self._watched: list[list[Any]] = []
         for connection in self._transactions:
@@ -251,8 +186,7 @@ class Writes(db.TransparentWrapper):
     def follow_handler(self) -> bool:
         """Return whether a table of the project has been written to after the handler."""
         self._read()
-        tables = [table for log in self._logs.values() for table in log.changes.incidental_tables]
-        return not all(map(statements.is_bookkeeping, tables))
+        return not all(log.has_only_bookkeeping() for log in self._logs.values())
 
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)
@@ -281,14 +215,16 @@ class Writes(db.TransparentWrapper):
         self._read()
         if any(self._log_of(connection).has_seen_write for connection in self._transactions):
             return True
-        return any(statements.find_all_tables(statements.as_text(sql, connection)) for connection, sql in self._failed)
+        return any(self._log_of(connection).may_write(sql) for connection, sql in self._failed)
 
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]
 
-    def _log_of(self, connection: BaseDatabaseWrapper) -> _Log:
+    def _log_of(self, connection: BaseDatabaseWrapper) -> StatementLog:
         if connection not in self._logs:
-            self._logs[connection] = _Log(connection)
+            from .statement_logs import StatementLog  # Most requests need none, and a worker starts faster without it.
+
+            self._logs[connection] = StatementLog(connection)
         return self._logs[connection]
 
     def _read(self) -> None:

@@ -35,6 +35,15 @@ def test_a_copy_of_the_package_without_its_features_serves_and_replays(tmp_path)
     assert run(tmp_path, database, "2")["answers"] == [[201, '{"id":1}']] * 2
 
 
+def test_a_plain_request_and_its_retry_import_nothing_that_only_special_cases_need(tmp_path):
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "shop.sqlite3")}
+    run(ROOT, database, "migrate")
+    modules = run(ROOT, database, "2")["modules"]
+    assert f"{PACKAGE}.claims.atomic" in modules
+    ours = ("claims.leased", "drf.compact", "http.special_cases.sessions", "transactions.statements")
+    assert not {"http_sf", "rest_framework.versioning", *(f"{PACKAGE}.{name}" for name in ours)}.intersection(modules)
+
+
 def count_lines_after_a_request():
     database = {name: connection.settings_dict[name] for name in ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT")}
     served = run(ROOT, database, "1")

@@ -1,7 +1,7 @@
 """One viewset in a web worker of its own: ``python small_project.py VARIANT DATABASE STEP``.
 
 DATABASE is its settings as JSON. The step is "migrate", "start", or a number of requests with one key. The last line
-of the output has their responses, and the lines that the worker has imported of the variant's package.
+of the output has their responses, the lines that the worker has imported of the variant's package, and all modules.
 
 If WITH_ADMIN is set in the environment, the project has Django's admin and its URLs.
 """
@@ -136,7 +136,7 @@ def main(variant, database, step):
         call_command("migrate", verbosity=0)
     key = str(uuid4())
     answers = [post(application, key) for _ in range(int(step) if step.isdigit() else 0)]
-    print(json.dumps({"answers": answers, "lines": count_lines(APPS[variant])}), flush=True)
+    print(json.dumps({"answers": answers, "lines": count_lines(APPS[variant]), "modules": [*sys.modules]}), flush=True)
     os._exit(0)  # The end of a worker is no part of its start.
 
 
