@@ -4,6 +4,7 @@ import os
 import subprocess
 from decimal import Decimal
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -233,3 +234,11 @@ def test_the_setting_of_the_guide_opens_values_in_the_stored_format(settings, mo
     keyed = bytes.fromhex("f16874f66837497abea5f2ca5a040010894ff05f58beb8efc429f59179d3812f")
     assert encryption.decrypt(value, bound_to="here") == b"stored"
     assert encryption.require_key(keyed).key_fingerprint(bytes(32)) == keyed
+
+
+def test_replays_do_not_derive_the_cipher_of_their_record_again(shop, monkeypatch):
+    shop.post()
+    derive = Mock(wraps=conf.current().first_key.derive_cipher_key)
+    monkeypatch.setattr(conf.current().first_key, "derive_cipher_key", derive)
+    assert [shop.post().content for _ in range(2)] == [SECRET.encode()] * 2
+    assert (len(shop.runs), derive.call_count) == (1, 0)
