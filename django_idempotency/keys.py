@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
+from urllib.parse import quote_plus
 from uuid import UUID
 
 from django.core.exceptions import SuspiciousOperation
@@ -99,7 +100,7 @@ def _read_fields(request: Any, wanted: str) -> Any:
     if request.content_type == FORM and not looks_like_json(request.body):
         # Not request.POST: Django parses no PATCH, which htmx can send, and no other charset, which PayPal can send.
         # A key is ASCII. The charset of the client could be one that takes seconds to decode, such as punycode.
-        return QueryDict(request.body)
+        return QueryDict(_select_field(request.body, wanted) or request.body)
     if request.content_type == MULTIPART:
         return _read_multipart(request, wanted)
     # Some providers, such as Amazon SNS, send JSON as text/plain.
@@ -107,6 +108,11 @@ def _read_fields(request: Any, wanted: str) -> Any:
         return json.loads(request.body)
     except (ValueError, RecursionError):
         return None
+
+
+def _select_field(form: bytes, name: str) -> bytes:
+    """Return the parts of a form that have this name as browsers write it. Parsing all parts takes milliseconds."""
+    return b"".join(re.findall(b"&%b=[^&]*" % re.escape(quote_plus(name).encode()), b"&" + form))
 
 
 class _SkippingHandler(FileUploadHandler):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import tracemalloc
+from unittest.mock import patch
+from urllib.parse import parse_qsl
 from uuid import UUID
 
 import pytest
@@ -12,6 +14,7 @@ from django.test.client import encode_multipart
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import MalformedKey
+from django_idempotency.core.fingerprint import FORM
 from django_idempotency.http.requests import place_of_key, read_key
 from django_idempotency.keys import from_body, from_form, from_header
 from tests.support.sending.multipart import multipart
@@ -47,6 +50,19 @@ def test_a_member_of_a_json_document(subtests):
 @pytest.mark.parametrize("content_type", ["text/plain; charset=UTF-8", "text/json", ""])
 def test_json_that_is_sent_as_something_else(content_type):
     assert read_key(post('{"id": "evt_1"}', content_type), from_body("id")) == "evt_1"
+
+
+def test_only_the_field_of_the_key_is_parsed_of_a_large_form():
+    form = "line=1&" * 900 + "_idempotency_key=k&note=2"
+    with patch("django.http.request.parse_qsl", wraps=parse_qsl) as parse:
+        assert read_key(post(form, FORM), from_form) == "k"
+    assert sum(len(call.args[0]) for call in parse.call_args_list) < 50
+
+
+def test_a_field_of_a_form_is_found_as_django_finds_it(subtests):
+    for form in ["a.b=k", "a.b=first&x=1&a.b=k", "a%2Eb=k", "a.b=k&xa.b=1&a.bx=2&axb=3&x=a.b=4", "a.b=%6B&"]:
+        with subtests.test(form=form):
+            assert read_key(post(form, FORM), from_body("a.b")) == "k"
 
 
 def test_a_body_that_is_no_json_has_no_key(subtests):
