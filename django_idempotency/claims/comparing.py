@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import NoReturn
 
 from ..conf import current
-from ..core.canonical import parse_exactly
+from ..core.canonical import canonicalize
 from ..core.errors import KeyReused, StoreUnavailable, build_key_reused
 from ..core.fingerprint import (
     KEYED_SCHEME,
@@ -71,14 +71,16 @@ def list_fingerprints(
         return (fingerprint_of_format_1(request.origin, content, rules) for content in contents)
     if scheme == SCHEME_WITH_SENDER and request.call:
         return map(require_key(recorded).key_fingerprint, request.call.list_digests())
-    digests = (fingerprint(content, rules) for content in contents)
-    if scheme == PLAIN_SCHEME:
-        return digests
-    if scheme == SCHEME_WITH_SENDER:
+    if scheme in (PLAIN_SCHEME, KEYED_SCHEME):
+        from ..formats.plain_fingerprints import plain_fingerprint
+
+        digests = (plain_fingerprint(content, rules) for content in contents)
+    elif scheme == SCHEME_WITH_SENDER:
+        digests = (fingerprint(content, rules) for content in contents)
         digests = (add_sender(digest, each) for digest in digests for each in list_selections(request.sender))
-    elif scheme != KEYED_SCHEME:
+    else:
         raise StoreUnavailable(f"its record was fingerprinted by a later version of the package (scheme {scheme})")
-    return map(require_key(recorded).key_fingerprint, digests)
+    return digests if scheme == PLAIN_SCHEME else map(require_key(recorded).key_fingerprint, digests)
 
 
 def _contents_of(request: KeyedRequest) -> Iterator[Content]:
@@ -107,7 +109,7 @@ def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | No
 
 def _is_valid_json(body: JsonBody) -> bool:
     try:
-        parse_exactly(body.raw)
+        canonicalize(body.raw)
     except ValueError:
         return False
     return True

@@ -1,7 +1,6 @@
 """Canonical JSON: one text for each value, so that a retry may reorder the members of its body or change its spacing.
 
-A number that a float would round keeps all its digits: it is written as ``{"exact number": "<digits>"}``. A body that
-has this member itself raises ``ValueError``, and is compared by its bytes, so that it cannot pass for the number.
+Stored fingerprints are hashes of these texts, so the way in which they are written must not change.
 """
 
 from __future__ import annotations
@@ -10,107 +9,103 @@ import json
 import re
 from contextlib import suppress
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
-from . import fast_json
-from .json_numbers import may_be_rounded
+import msgspec
 
 JsonValue: TypeAlias = (
     "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
 )
 
-_SMALLEST_FOR_MSGSPEC = 1024
-"""In bytes. A smaller text takes only microseconds either way."""
+_ENCODER = msgspec.json.Encoder(order="sorted")
 
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 
+_LONGEST_FLOAT = 16
+"""In characters, with the point. A float keeps 15 digits."""
 
-def parse_exactly(raw: bytes) -> JsonValue:
-    """Return the value of a JSON text.
+_MOST_PLACES = 40
+"""A number that begins further from the point is written with an exponent. Otherwise 1e999999999 would fill memory."""
 
-    :raises ValueError: the text is no JSON, or an object has two members of one name, of which a value keeps only one.
+ALL_DIGITS = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
+
+
+class Document(NamedTuple):
+    """A parsed JSON text.
+
+    :param text: the canonical JSON of the value.
+    :param value: a number that a float might round is a ``msgspec.Raw`` in it, with all its digits.
+    :param is_plain: the value is what ``json.loads`` returns.
     """
+
+    text: bytes
+    value: JsonValue
+    is_plain: bool
+
+
+def canonicalize(raw: bytes) -> Document:
+    """:raises ValueError: the text is no JSON, or an object has two members of one name, of which a value keeps one."""
+    numbers = _NumberReader()
     try:
-        value: JsonValue = _DECODER.decode(raw.decode())
+        with suppress(msgspec.DecodeError):
+            value = msgspec.json.Decoder(float_hook=numbers.read).decode(raw)
+            text = _ENCODER.encode(value)
+            if _has_all_members(text, raw):
+                return Document(text, value, numbers.are_floats)
+        # Unlike msgspec, json shows each member, and reads NaN and half a surrogate pair, as the view's parser may.
+        value = json.loads(
+            raw.decode(), parse_float=numbers.read, parse_constant=msgspec.Raw, object_pairs_hook=build_object
+        )
+        return Document(canonical_json(value), value, is_plain=False)
     except (ArithmeticError, RecursionError) as error:
         raise ValueError("a number or the nesting is beyond what Python reads") from error
-    return value
 
 
 def canonical_json(value: JsonValue) -> bytes:
-    """Return the same text for equal values: members are sorted, and there is no white space.
-
-    :raises ValueError: the value is nested too deep.
-    """
+    """Return the same text for equal values: members are sorted, and there is no white space."""
     try:
-        return _ENCODER.encode(value).encode()
-    except RecursionError as error:
-        raise ValueError("the nesting is beyond what Python writes") from error
+        return _ENCODER.encode(value)
+    except UnicodeEncodeError:  # UTF-8 cannot hold half a surrogate pair. No other text begins with this word.
+        return b"escaped " + _ENCODER.encode(_escape_strings(value))
 
 
-def canonicalize(raw: bytes) -> tuple[bytes, JsonValue]:
-    """Return ``canonical_json(parse_exactly(raw))``, if possible without a call for each object and number.
-
-    :returns: that text, and the value as ``json.loads`` returns it. The value is None if ``parse_exactly`` was needed.
-    :raises ValueError: as those two do.
-    """
-    has_escapes = b"\\" in raw  # Most texts have none, and one byte is quick to find.
-    if has_escapes and _ESCAPED_COLON.search(raw):  # It would spoil the count in _has_valid_names().
-        return canonical_json(parse_exactly(raw)), None
-    text, value = None, None
-    if len(raw) >= _SMALLEST_FOR_MSGSPEC and (rewritten := fast_json.rewrite(raw)):
-        text, value = rewritten
-    elif not may_be_rounded(raw):
-        with suppress(RecursionError, FloatingPointError):
-            value = _STRICT_DECODER.decode(raw.decode())
-            text = _ENCODER.encode(value).encode()
-    if text is not None and _has_valid_names(raw, text):
-        return text, value
-    return canonical_json(parse_exactly(raw)), None
-
-
-def _has_valid_names(raw: bytes, rewritten: bytes) -> bool:
-    """Return ``True`` only if no object repeats a name, and none has a member named "exact number"."""
-    if _EXACT.encode() in rewritten:
-        return False
-    # A parser keeps only one member of {"a": 1, "a": 2}, so the rewritten text then has fewer colons.
-    return rewritten.count(b":") == raw.count(b":")
-
-
-class ExactNumber(dict[str, str]):
-    """A number that a float would round, in the form ``{"exact number": "<digits>"}``."""
-
-
-_EXACT = "exact number"
-_ALL_DIGITS = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
-
-
-def _parse_number(lexeme: str) -> float | ExactNumber:
-    value = float(lexeme)
-    if len(lexeme) <= 16 and 1e-290 < abs(value) < 1e290:
-        return value  # A float keeps 15 digits.
-    written = repr(value)
-    if written == lexeme:  # Most programs write floats like this.
-        return value
-    exact = Decimal(lexeme)
-    if Decimal(written) == exact:
-        return value
-    digits = str(exact.normalize(_ALL_DIGITS))
-    return ExactNumber({_EXACT: digits})
-
-
-def _parse_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+def build_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """:raises ValueError: two members have one name. Parsers differ in which of them they keep."""
     value = dict(members)
-    if len(value) != len(members) or _EXACT in value:
-        raise ValueError("an object has two members of one name, or the name that stands for exact numbers")
+    if len(value) != len(members):
+        raise ValueError("an object has two members of one name")
     return value
 
 
-def _refuse_constant(name: str) -> NoReturn:
-    """Leave NaN and Infinity to :func:`parse_exactly`, because some parsers read them and others refuse them."""
-    raise FloatingPointError(name)
+def _has_all_members(text: bytes, raw: bytes) -> bool:
+    """Return ``True`` only if no object repeats a name. The parser keeps one member, so the text has fewer colons."""
+    return text.count(b":") == raw.count(b":") and not _ESCAPED_COLON.search(raw)
 
 
-_STRICT_DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
-_DECODER = json.JSONDecoder(parse_float=_parse_number, object_pairs_hook=_parse_object)
-_ENCODER = json.JSONEncoder(check_circular=False, sort_keys=True, separators=(",", ":"))
+def _escape_strings(value: JsonValue) -> JsonValue:
+    if isinstance(value, dict):
+        return dict(zip(map(ascii, value), map(_escape_strings, value.values()), strict=True))
+    if isinstance(value, list | tuple):
+        return list(map(_escape_strings, value))
+    return ascii(value) if isinstance(value, str) else value
+
+
+class _NumberReader:
+    """Reads the numbers of one text that have a fraction or an exponent. Equal numbers give equal results."""
+
+    are_floats = True
+
+    def read(self, lexeme: str) -> float | msgspec.Raw:
+        if "e" in lexeme or "E" in lexeme or len(lexeme) > _MOST_PLACES:
+            number = Decimal(lexeme, ALL_DIGITS).normalize(ALL_DIGITS)
+            if abs(number.adjusted()) > _MOST_PLACES:
+                self.are_floats = False
+                return msgspec.Raw(f"{number:e}")
+            lexeme = f"{number:f}"
+            if "." not in lexeme:
+                lexeme += "."  # 1e2 is not the integer 100.
+        digits = lexeme.rstrip("0")
+        if len(digits) <= _LONGEST_FLOAT:
+            return float(digits)
+        self.are_floats = False
+        return msgspec.Raw(digits)

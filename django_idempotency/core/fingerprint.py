@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Protocol, TypeAlias
 from urllib.parse import parse_qsl
 
-from .canonical import JsonValue, canonical_json, canonicalize, parse_exactly
+from .canonical import JsonValue, canonical_json, canonicalize
 from .headers import is_header_name
 
 # A scheme is a method of making the stored fingerprint. Each record stores the number of its scheme, and is compared by
@@ -25,7 +25,7 @@ SCHEME_WITH_SENDER = 102
 """The scheme of new records: an HMAC of :func:`fingerprint` and of the sender, such as the host and the tenant."""
 
 PLAIN_SCHEME, KEYED_SCHEME = 1, 101
-"""Storage formats 2 to 7 have no sender. They store :func:`fingerprint` as it is, or with ENCRYPTION_KEYS its HMAC."""
+"""Storage formats 2 to 7 have no sender. They store a plain hash, or with ENCRYPTION_KEYS its HMAC: see formats/."""
 
 KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_SENDER)
 
@@ -115,8 +115,8 @@ class FingerprintRules:
         while pending:
             item, tree = pending.pop()
             if isinstance(item, list):
-                pending.extend((element, tree) for element in item)
-            elif type(item) is dict:  # not an ExactNumber
+                pending.extend((element, tree) for element in item if isinstance(element, (list, dict)))
+            elif type(item) is dict:  # In formats/, a subclass stands for a number.
                 for name in list(item):
                     below = _find_branch(tree, name)
                     if self._drops(below):
@@ -288,19 +288,26 @@ def is_part_of_address(name: str) -> bool:
 
 
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
-    """Return the SHA-256 of what ``rules`` compare of ``content``."""
+    """Return the SHA-256 of what ``rules`` compare of ``content``, for ``SCHEME_WITH_SENDER``."""
     # The text of a JSON document is unambiguous: no value can look like two others.
-    document: JsonValue = {
-        "scheme": PLAIN_SCHEME,
+    return hashlib.sha256(canonical_json(describe(content, rules, _hash_json))).digest()
+
+
+HashJson: TypeAlias = Callable[[JsonBody, FingerprintRules], str]
+"""Returns the hash of what the rules compare of a body, or raises ValueError if that has no canonical text."""
+
+
+def describe(content: Content, rules: FingerprintRules, hash_json: HashJson) -> dict[str, JsonValue]:
+    """Return what ``rules`` compare of ``content``. Records of storage formats 2 to 7 depend on this too."""
+    return {
         "method": content.method.upper(),
         "handler": content.handler,
         "url": {**content.url_kwargs},
         "query": _describe_query(content, rules),
         "principal": content.principal,
         "headers": _describe_headers(content.headers, rules),
-        "body": _describe_body(content.body, rules),
+        "body": _describe_body(content.body, rules, hash_json),
     }
-    return hashlib.sha256(canonical_json(document)).digest()
 
 
 def _describe_query(content: Content, rules: FingerprintRules) -> JsonValue:
@@ -333,12 +340,15 @@ def _describe_headers(headers: Iterable[tuple[str, str]], rules: FingerprintRule
     return _group_by_name(compared)
 
 
-def _describe_body(body: Body, rules: FingerprintRules) -> JsonValue:
+def _describe_body(body: Body, rules: FingerprintRules, hash_json: HashJson) -> JsonValue:
     match body:
         case EmptyBody(media_type):
             return [media_type, "empty"]
-        case JsonBody():
-            return [body.media_type, *_describe_json(body, rules)]
+        case JsonBody(raw, media_type):
+            try:
+                return [media_type, "json", hash_json(body, rules)]
+            except ValueError:  # The view decides what to do with invalid JSON.
+                return [media_type, "bytes", hashlib.sha256(raw).hexdigest()]
         case FormBody(fields, media_type):
             return [media_type, "form", _describe_fields(fields, rules)]
         case MultipartBody(fields, files, media_type):
@@ -349,19 +359,13 @@ def _describe_body(body: Body, rules: FingerprintRules) -> JsonValue:
             return [media_type, "bytes", sha256]
 
 
-def _describe_json(body: JsonBody, rules: FingerprintRules) -> tuple[str, str]:
-    """Compare the value of the body. If it is no valid JSON, compare its bytes: the view decides what to do with it."""
-    try:
-        if rules.include or rules.exclude:
-            compared = rules.prune(parse_exactly(body.raw))
-            text = canonical_json(compared)
-        elif body.canonical_sha256:
-            return "json", body.canonical_sha256
-        else:
-            text, _ = canonicalize(body.raw)
-        return "json", hashlib.sha256(text).hexdigest()
-    except ValueError:
-        return "bytes", hashlib.sha256(body.raw).hexdigest()
+def _hash_json(body: JsonBody, rules: FingerprintRules) -> str:
+    if body.canonical_sha256:
+        return body.canonical_sha256
+    text, value, _ = canonicalize(body.raw)
+    if rules.names_fields:
+        text = canonical_json(rules.prune(value))
+    return hashlib.sha256(text).hexdigest()
 
 
 def parse_ahead(body: JsonBody, rules: FingerprintRules) -> tuple[JsonBody, JsonValue]:
@@ -369,13 +373,13 @@ def parse_ahead(body: JsonBody, rules: FingerprintRules) -> tuple[JsonBody, Json
 
     The value is None if the caller must parse the body itself. Changing the value does not change the fingerprint.
     """
-    if rules.include or rules.exclude:
+    if rules.names_fields:
         return body, None  # These compare only a part of the value.
     try:
-        text, value = canonicalize(body.raw)
+        text, value, is_plain = canonicalize(body.raw)
     except ValueError:
         return body, None
-    return replace(body, canonical_sha256=hashlib.sha256(text).hexdigest()), value
+    return replace(body, canonical_sha256=hashlib.sha256(text).hexdigest()), value if is_plain else None
 
 
 _TOKENS = frozenset({"csrfmiddlewaretoken", "g-recaptcha-response", "h-captcha-response", "cf-turnstile-response"})

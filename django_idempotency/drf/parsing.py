@@ -9,6 +9,7 @@ from functools import partial
 from io import BytesIO
 from typing import IO, Any
 
+import msgspec
 from rest_framework.parsers import JSONParser
 from rest_framework.request import Request
 
@@ -26,7 +27,7 @@ parsed value kept, because it takes several times the memory of the body."""
 
 
 class SharedBody:
-    """Lets the ``JSONParser`` of one request return the value that was parsed for the fingerprint."""
+    """Lets the ``JSONParser`` of one request return the value that was parsed for the fingerprint, if that is kept."""
 
     def __init__(self, request: Request, plan: Plan) -> None:
         self._plan = plan
@@ -62,10 +63,13 @@ class SharedBody:
         _parsing_endpoints.add(self._plan.endpoint)
         compared, value = self._raw, self._value
         self.forget()  # The view may change the value, so a second call must not return it.
-        if value is not None and asks_for_utf8(parser_context):
+        if asks_for_utf8(parser_context):
             with suppress(ValueError):  # The stream is closed, which the parser will report.
                 raw = stream.read()
-                if raw == compared:  # The view may have replaced the body.
+                if value is not None and raw == compared:  # The view may have replaced the body.
                     return value
+                # What msgspec reads, it reads as json does, and in less than half the time.
+                with suppress(msgspec.DecodeError, ValueError, RecursionError):
+                    return msgspec.json.decode(raw)
                 stream = BytesIO(raw)
         return JSONParser.parse(parser, stream, media_type, parser_context)

@@ -6,6 +6,8 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from ..core.canonical import build_object
+
 
 @dataclass(frozen=True)
 class _Number:
@@ -14,7 +16,7 @@ class _Number:
 
 def parse(raw: bytes) -> Any:
     """:raises ValueError: format 1 refused such a body, so it has no record of it."""
-    return json.loads(raw.decode(), parse_int=_integer, parse_float=_decimal, object_pairs_hook=_object)
+    return json.loads(raw.decode(), parse_int=_integer, parse_float=_decimal, object_pairs_hook=build_object)
 
 
 def write(value: Any) -> bytes:
@@ -45,9 +47,3 @@ def _decimal(lexeme: str) -> _Number:
     trailing_zeros = len(digits) - len(significant)
     power = int(exponent or 0) + trailing_zeros - len(fraction)
     return _Number(f"{sign}{significant}e{power}")
-
-
-def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(value := dict(members)) != len(members):
-        raise ValueError("an object has two members of one name")
-    return value

@@ -12,9 +12,9 @@ from dataclasses import replace
 
 from ..claims.comparing import list_fingerprints
 from ..claims.keyed_request import KeyedRequest
-from ..core.canonical import canonical_json, parse_exactly
 from ..core.fingerprint import Content, FingerprintRules, JsonBody
 from ..storage.encryption import MissingSecret
+from .plain_fingerprints import rewrite
 
 
 def contents_of_recipes(content: Content) -> Iterator[Content]:
@@ -23,7 +23,7 @@ def contents_of_recipes(content: Content) -> Iterator[Content]:
     yield from content.as_unparsed()
     if isinstance(body := content.body, JsonBody):
         with suppress(ValueError):
-            only_id = canonical_json(FingerprintRules(include=["id"]).prune(parse_exactly(body.raw)))
+            only_id = rewrite(body.raw, FingerprintRules(include=["id"]))
             yield replace(content, body=JsonBody(only_id, body.media_type))
 
 

@@ -188,8 +188,9 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "fairness of the sweeper": (
         Edit("recovery/choosing.py", "lambda system: system.seconds_ahead + system.seconds_used", "lambda system: 0"),
     ),
-    "probe of msgspec": (Edit("core/fast_json.py", "repr(_rewrite_with_msgspec(_PROBE)) == repr(expected)", "True"),),
-    "body of the view": (Edit("drf/parsing.py", "if raw == compared:", "if True:"),),
+    "repeated names": (Edit("core/canonical.py", "if _has_all_members(text, raw):", "if True:"),),
+    "long numbers": (Edit("core/canonical.py", "if len(digits) <= _LONGEST_FLOAT:", "if True:"),),
+    "body of the view": (Edit("drf/parsing.py", " and raw == compared:", ":"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
     "unknown status in an export": (
         Edit("management/exports/formats.py", ".casefold(), Kind.CHARGED)", ".casefold(), Kind.FAILED)"),
@@ -202,7 +203,8 @@ EXPECTED_IN = {
     "write without a statement": "tests/acceptance/scenarios/test_kept_writes.py",
     "refused content": "tests/acceptance/scenarios/test_corrections.py",
     "sender of a correction": "tests/acceptance/scenarios/test_corrections.py",
-    "probe of msgspec": "tests/packages/extras/test_msgspec.py",
+    "repeated names": "tests/unit/test_canonical.py",
+    "long numbers": "tests/unit/test_canonical.py",
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",

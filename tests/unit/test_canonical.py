@@ -5,17 +5,18 @@ from __future__ import annotations
 import json
 import random
 from collections import Counter
-from unittest.mock import ANY, call, patch
+from decimal import Decimal, localcontext
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given, strategies as st
 
-from django_idempotency.core.canonical import canonical_json, canonicalize, parse_exactly
-from tests.support.sending.json_texts import text_or_none, write_json
+from django_idempotency.core.canonical import canonicalize
+from tests.support.sending.json_texts import damage, text_or_none, write_json, write_number, write_spellings
 
 
 def canonical(text: str | bytes) -> bytes:
-    return canonicalize(text if isinstance(text, bytes) else text.encode())[0]
+    return canonicalize(text if isinstance(text, bytes) else text.encode()).text
 
 
 def test_spellings_of_one_value_are_one_text(subtests):
@@ -26,7 +27,10 @@ def test_spellings_of_one_value_are_one_text(subtests):
         ["-0.0", "-0e0"],
         ["100.0", "1e2"],
         ["0.100000000000000000001", "0.1000000000000000000010", "100000000000000000001e-21"],
-        ["1e400", "10e399"],
+        ["1e400", "10e399", "1" + "0" * 400 + ".0"],
+        ['{"b":NaN,"a":1.50}', '{"a": 1.5, "b": NaN}'],
+        ['{"b":"\\ud800","a":1.50}', '{"a": 1.5, "b": "\\uD800"}'],
+        ['{"b":":","a":1.50}', '{"a": 1.5, "b": "\\u003a"}'],
         ["0.30000000000000004", "3.0000000000000004e-1"],
         ['"\\u0061\\/\\u00e9"', '"a/é"'],
         ['{"a":[1,{}],"b":null}', ' {"b": null,\n"a": [1, {}]}'],
@@ -41,7 +45,17 @@ def test_values_that_a_view_can_tell_apart_stay_apart(subtests):
         ("9007199254740992", "9007199254740993"),
         ("0.1", "0.100000000000000000001"),
         ("0." + "1" * 5000, "0." + "1" * 4999 + "2"),
+        ("18446744073709551616", "18446744073709551617"),
+        ("19933688932870350000", str(19933688932870350000 - 2**64)),
+        ("9007199254740992.0", "9007199254740993.0"),
+        ("1e20", "100000000000000000000"),
         ("1e400", "1e401"),
+        ("1e400", "Infinity"),
+        ("NaN", "null"),
+        ("Infinity", "-Infinity"),
+        ("0.100000000000000000001", '"0.100000000000000000001"'),
+        ('{"\\ud800":1}', '{"\\ud801":1}'),
+        ('"\\ud800"', json.dumps(ascii("\ud800"))),
         ("1e-400", "0.0"),
         ("1", "1.0"),
         ("0.0", "-0.0"),
@@ -70,7 +84,8 @@ def test_values_that_a_view_can_tell_apart_stay_apart(subtests):
         '{"a":1,"\\u0061":2}',
         b'"\xff"',
         "\ufeff{}",
-        '{"exact number":"1.5"}',
+        '{"a":1,"a":"\\u003a"}',
+        '{"a":NaN,"a":NaN}',
         "1e" + "9" * 700,
         "9" * 5000,
         "[" * 100_000 + "]" * 100_000,
@@ -96,21 +111,92 @@ def test_two_values_share_a_text_only_if_they_are_one(one, other):
     assert (texts[0] == texts[1]) == (repr(ordered(one)) == repr(ordered(other)))
 
 
-@pytest.mark.parametrize("count", [5_000, pytest.param(200_000, marks=pytest.mark.thorough)])
-def test_a_text_is_the_same_as_if_each_object_and_number_were_checked(count):
-    chance, met = random.Random(8259), Counter()
+def test_a_number_is_its_value_in_each_spelling():
+    for digits in ("1", "-12", "123456789012345", "1234567890123456", "9" * 17, "7" * 39, "7" * 45):
+        for exponent in range(-90, 50):
+            number = Decimal(f"{digits}e{exponent}")
+            spellings = (f"{digits}E{exponent}", f"{number:e}", f"{number:.{max(1, -exponent)}f}", f"{number:.99f}")
+            (text,) = {canonical(spelling) for spelling in spellings}
+            assert Decimal(text.decode()) == number
+
+
+def test_the_decimal_context_of_the_project_changes_nothing():
+    expected = canonical("1.23456e50")
+    with localcontext() as context:
+        context.prec, context.capitals = 2, 0
+        context.clear_traps()
+        assert canonical("1.23456e50") == expected
+        assert text_or_none(canonical, "1e" + "9" * 30) is None
+
+
+def read_exactly(raw):
+    """Return the value by Python's own parser, in a form that is equal only for equal values."""
+
+    def read_number(lexeme):
+        return "number", lexeme.startswith("-"), Decimal(lexeme)
+
+    def read_object(members):
+        if len(dict(members)) < len(members):
+            raise ValueError
+        return frozenset((name, freeze(value)) for name, value in members)
+
+    def freeze(value):
+        return (list, *map(freeze, value)) if isinstance(value, list) else (type(value), value)
+
+    hooks = {"parse_float": read_number, "parse_constant": str.encode, "object_pairs_hook": read_object}
+    try:
+        return freeze(json.loads(raw.decode(), **hooks))
+    except ArithmeticError as error:
+        raise ValueError from error
+
+
+@pytest.mark.parametrize("write", [write_spellings, write_json, write_number])
+@pytest.mark.parametrize("count", [2_000, pytest.param(50_000, marks=pytest.mark.thorough)])
+def test_random_texts_are_read_as_pythons_parser_reads_them(write, count):
+    chance, met, texts, values = random.Random(count), Counter(), {}, {}
     for _ in range(count):
-        raw = write_json(chance).encode()
-        expected = text_or_none(lambda raw: canonical_json(parse_exactly(raw)), raw)
-        assert text_or_none(canonical, raw) == expected, raw
-        met["refused" if expected is None else "exact" if b'{"exact number"' in expected else "plain"] += 1
-    assert min(met[kind] for kind in ("refused", "exact", "plain")) > count / 20
+        raw = write(chance).encode()
+        if chance.random() < 0.3:
+            raw = damage(chance, raw)
+        document, value = text_or_none(canonicalize, raw), text_or_none(read_exactly, raw)
+        assert (document is None) == (value is None), raw
+        met["refused" if document is None else "plain" if document.is_plain else "exact"] += 1
+        if document is None:
+            continue
+        assert texts.setdefault(value, document.text) == document.text, raw
+        assert values.setdefault(document.text, value) == value, raw
+        if document.is_plain:
+            assert repr(document.value) == repr(json.loads(raw)), raw
+    assert min(met[kind] for kind in ("refused", "exact", "plain")) > count / 100
 
 
-def test_prices_times_and_ids_need_no_check_of_each_object():
-    raw = b'[{"at":"2026-01-01T10:00:00Z","id":"12345678-1234-4123-8123-1234567e1234","price":19.99}]'
-    with patch("django_idempotency.core.canonical.parse_exactly", side_effect=AssertionError):
+def test_the_text_of_a_value_never_changes():
+    # If another version of msgspec wrote other bytes, the retries of stored requests would get 422.
+    raw = r"""{
+        "numbers": [-0, -0.0, 1.50, 1e2, 1e-5, 1e-6, 1.5e-12, 999999999999999.0, 1e16, 0.30000000000000004, 10e399],
+        "texts": ["\u0000\u001F\b\t\n\f\r\"\\\/<>&'", "\u007f\u00e9\u2028\uD83D\uDE00"],
+        "names": {"\ud83d\ude00": 1, "\uffff": 2, "\u00e9": 3, "aa": 4, "a": 5, "B": 6, "9": 7, "10": 8, "": 9}
+    }"""
+    assert canonical(raw).decode() == (
+        '{"names":{"":9,"10":8,"9":7,"B":6,"a":5,"aa":4,"é":3,"\uffff":2,"😀":1},'
+        '"numbers":[0,-0.0,1.5,100.0,0.00001,1e-6,1.5e-12,999999999999999.0,10000000000000000.,0.30000000000000004,'
+        r"""1e+400],"texts":["\u0000\u001f\b\t\n\f\r\"\\/<>&'","""
+        '"\x7fé\u2028😀"]}'
+    )
+
+
+@pytest.mark.parametrize("number", ["19.99", "0.30000000000000004", "1.000000000000000000001", "9" * 30])
+def test_usual_values_need_neither_pythons_parser_nor_a_decimal(number):
+    raw = f'[{{"at":"2026-01-01T10:00:00Z","for":"Ян 🎂","price":{number}}}]'.encode()
+    with (
+        patch("json.JSONDecoder.decode", side_effect=AssertionError),
+        patch("django_idempotency.core.canonical.Decimal", side_effect=AssertionError),
+    ):
         assert canonical(raw) == raw
+
+
+def test_a_huge_exponent_is_not_written_out():
+    assert len(canonical("[1e999999,1e-999999]")) < 30
 
 
 def ordered(value):
@@ -128,6 +214,4 @@ def test_a_megabyte_of_nonsense_is_refused_after_two_readings_at_most(text):
     reading = patch.object(json.JSONDecoder, "decode", autospec=True, side_effect=json.JSONDecoder.decode)
     with reading as decode, pytest.raises(ValueError, match=r"."):
         canonical(text)
-    # Other texts are read too: the first large one of a process has msgspec checked against a probe.
-    readings = decode.call_args_list.count(call(ANY, text))
-    assert readings in (1, 2)
+    assert decode.call_count <= 1  # The other reading is that of msgspec.

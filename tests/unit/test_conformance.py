@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from django_idempotency.core import fast_json
-from django_idempotency.core.canonical import canonical_json, canonicalize, parse_exactly
+from django_idempotency.core.canonical import canonicalize
 from django_idempotency.core.errors import MalformedKey
 from django_idempotency.core.keys import MAX_KEY_LENGTH, parse_key
 
@@ -84,20 +83,8 @@ def test_what_is_one_value_to_rfc_8785_is_one_request():
     assert len(names) == 6, f"{DATA} is not complete."
     for name in names:
         texts = [(DATA / "jcs" / kind / name).read_text(encoding="utf-8") for kind in ("input", "output")]
-        one, other = (canonical_json(parse_exactly(without_numbers(text).encode())) for text in texts)
+        one, other = (canonicalize(without_numbers(text).encode()).text for text in texts)
         assert one == other, name
-
-
-def test_msgspec_writes_the_same_bytes_for_the_cases_of_both_rfcs():
-    pytest.importorskip("msgspec")
-    paths = [*DATA.glob("jcs/*put/*.json"), *DATA.glob("structured-field-tests/**/*.json")]
-    by_msgspec = 0
-    for path in paths:
-        raw = path.read_bytes().ljust(1024)  # A shorter text does not reach msgspec.
-        assert canonicalize(raw)[0] == canonical_json(parse_exactly(raw)), path
-        if fast_json.rewrite(raw):
-            by_msgspec += 1
-    assert by_msgspec > len(paths) / 2
 
 
 def without_numbers(text):

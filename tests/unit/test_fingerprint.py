@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.fingerprint import (
-    PLAIN_SCHEME,
+    SCHEME_WITH_SENDER,
     Content,
     EmptyBody,
     FileDigest,
@@ -70,14 +70,14 @@ def test_the_form_of_a_scheme_never_changes():
         query="b=1&a=%FF",
         headers=(("X-Tenant", "acme"), ("Accept", "*/*")),
     )
-    body = hashlib.sha256(b'{"a":"\\ud800","b":[1,1.0,null]}').hexdigest()
+    body = hashlib.sha256(rb"""escaped {"'a'":"'\\ud800'","'b'":[1,1.0,null]}""").hexdigest()
     document = (
         f'{{"body":[[["","application/json"]],"json","{body}"],"handler":"","headers":{{"x-tenant":["acme"]}},'
-        '"method":"POST","principal":"user:5","query":{"a":["\\u00ff"],"b":["1"]},"scheme":1,"url":{"pk":"7"}}'
+        '"method":"POST","principal":"user:5","query":{"a":["ÿ"],"b":["1"]},"url":{"pk":"7"}}'
     )
     digest = fingerprint(request, FingerprintRules(headers=("X-Tenant",)))
     assert digest == hashlib.sha256(document.encode()).digest()
-    assert PLAIN_SCHEME == 1
+    assert SCHEME_WITH_SENDER == 102
 
 
 # --- the parts of a request
@@ -115,6 +115,10 @@ def test_the_case_of_a_method_is_form():
 
 def test_url_arguments_have_no_order():
     assert same(content(url_kwargs={"a": "1", "b": "2"}), content(url_kwargs={"b": "2", "a": "1"}))
+
+
+def test_half_a_surrogate_pair_in_an_argument_counts():
+    assert not same(content(url_kwargs={"name": "\udcfe"}), content(url_kwargs={"name": "\udcff"}))
 
 
 def test_content_is_frozen_when_it_is_made():
@@ -320,6 +324,8 @@ def test_what_the_rules_leave_out_makes_no_difference(subtests):
         ({"exclude": ["sent_at"]}, {"amount": 5, "sent_at": 1}, {"amount": 5}),
         ({"exclude": ["meta.sent_at"]}, {"meta": {"sent_at": 1, "by": 2}}, {"meta": {"by": 2}}),
         ({"exclude": ["meta"]}, {"meta": {"sent_at": 1}}, {}),
+        ({"exclude": ["at"]}, b'{"at":NaN,"a":"\\ud800"}', b'{"a":"\\ud800"}'),
+        ({"exclude": ["at"]}, b'{"at":"\\ud800","a":1.50}', b'{"a":1.5}'),
         (
             {"exclude": ["items.at"]},
             {"items": [{"at": 1, "q": 1}, {"at": 2}]},

@@ -19,8 +19,7 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
-from django_idempotency.core import fast_json
-from django_idempotency.core.canonical import canonical_json, parse_exactly
+from django_idempotency.core.canonical import canonicalize
 from django_idempotency.drf import IdempotencyMixin, idempotent, parsing
 from django_idempotency.models import IdempotencyKey
 from tests.support.sending.json_texts import write_json
@@ -39,14 +38,6 @@ VALUES = (
 @pytest.fixture(autouse=True)
 def _new_process(monkeypatch):
     monkeypatch.setattr(parsing, "_parsing_endpoints", set())
-
-
-@pytest.fixture(params=["json", "msgspec"])
-def library(request, monkeypatch):
-    if request.param == "msgspec":
-        pytest.importorskip("msgspec")
-    else:
-        monkeypatch.setattr(fast_json, "is_available", lambda: False)
 
 
 def read_data(request):
@@ -110,8 +101,6 @@ def write_document(chance, depth=2):
 def write_request(chance):
     write = chance.choice([write_document, write_document, write_json])
     text = f'{{"z": {write(chance)}, "a": {write(chance)}}}' if chance.random() < 0.8 else write(chance)
-    if chance.random() < 0.2:  # msgspec reads many floats in another way.
-        text = "[" + "1.5," * 100 + text + "]"
     text = text.ljust(parsing.SMALLEST_SHARED)
     if chance.random() < 0.8:
         return text.encode(), chance.choice([JSON, f"{JSON}; charset=UTF-8", f"{JSON}; charset=utf8"])
@@ -119,14 +108,10 @@ def write_request(chance):
     return raw, JSON + chance.choice(["", "", "; charset=latin-1", "; charset=utf-16", "; charset=utf-8-sig"])
 
 
-def describe_exactly(body, rules):
-    try:
-        return "json", hashlib.sha256(canonical_json(rules.prune(parse_exactly(body.raw)))).hexdigest()
-    except ValueError:
-        return "bytes", hashlib.sha256(body.raw).hexdigest()
+def hash_anew(body, rules):
+    return hashlib.sha256(canonicalize(body.raw).text).hexdigest()
 
 
-@pytest.mark.usefixtures("library")
 @pytest.mark.parametrize(("way", "is_strict"), [("mixin", True), ("decorator", False)])
 @pytest.mark.parametrize(
     "count", [20, pytest.param(150, marks=pytest.mark.wide), pytest.param(2_000, marks=pytest.mark.thorough)]
@@ -137,19 +122,28 @@ def test_random_bodies_give_the_data_of_the_parser_and_the_exact_fingerprint(mon
     for _ in range(count):
         raw, content_type = write_request(chance)
         parses[site.compare(raw, content_type)] += 1
-        with patch("django_idempotency.core.fingerprint._describe_json", describe_exactly):
+        with patch("django_idempotency.core.fingerprint._hash_json", hash_anew):
             retry = site.send(site.protected, raw, content_type, site.key)
         assert (retry.status_code, site.seen) == (201, None), raw.strip()[:500]
     assert min(parses[0], parses[1]) > count / 5
 
 
-@pytest.mark.usefixtures("library")
 @pytest.mark.parametrize("is_strict", [True, False])
 def test_each_rare_value_reaches_the_view_as_its_parser_reads_it(monkeypatch, is_strict):
     monkeypatch.setattr(JSONParser, "strict", is_strict)
     site = Site()
     for value in (*VALUES, '{"b": 1, "a": 2, "b": 3}', "[" * 700 + "]" * 700):
         site.compare(f"[{value}]".encode().ljust(parsing.SMALLEST_SHARED))
+
+
+def test_a_body_with_long_decimals_is_not_left_to_the_slower_parser():
+    assert Site().compare(b"[0.100000000000000000001]".ljust(parsing.SMALLEST_SHARED)) == 0
+
+
+def test_a_body_is_parsed_once_for_the_fingerprint_and_the_view():
+    site = Site()
+    with patch("msgspec.json.decode", side_effect=AssertionError):
+        assert site.compare(ORDER) == 0
 
 
 def test_a_large_body_is_read_in_the_default_charset(settings):

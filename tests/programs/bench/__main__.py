@@ -45,17 +45,14 @@ def _validate(options: argparse.Namespace) -> None:
 def _report(options: argparse.Namespace) -> Iterator[str]:
     from . import counting, workers
     from .comparison import Comparison
-    from .peers import INSTALLED, MSGSPEC
+    from .peers import INSTALLED
 
     _validate(options)
-    if MSGSPEC:
-        yield f"Only the rows that name it use msgspec {MSGSPEC}."
-        yield ""
     if INSTALLED:
         yield f"Beside {', '.join(f'{name} {number}' for name, number in INSTALLED.items())}:"
         yield ""
-    with workers.today_and(options.against) as versions, workers.with_msgspec(versions[0]) as with_msgspec:
-        comparison = Comparison(versions, options.against, options.rounds, with_msgspec)
+    with workers.today_and(options.against) as versions:
+        comparison = Comparison(versions, options.against, options.rounds)
         for row in USUAL:
             if row in options.rows:
                 began = time.monotonic()

@@ -21,11 +21,9 @@ MODES = ("ATOMIC", "LEASED")
 
 
 class Comparison:
-    def __init__(
-        self, versions: Sequence[Worker], commit: str | None, rounds: int, with_msgspec: Worker | None
-    ) -> None:
+    def __init__(self, versions: Sequence[Worker], commit: str | None, rounds: int) -> None:
         self._versions, self._today, self._commit, self._rounds = versions, versions[0], commit, rounds
-        self._variants = measure.variants(versions, commit, with_msgspec)
+        self._variants = measure.variants(versions, commit)
         self._tables: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
         self._ratios: list[tuple[str, ...]] = []
         self._ratios_to_commit: list[tuple[str, ...]] = []
@@ -91,9 +89,6 @@ class Comparison:
         if yardstick not in series:
             yardstick = "floor"
         self._ratio(case.name, series, yardstick)
-        if "ATOMIC, msgspec" in series:
-            with_msgspec = {mode: series[f"{mode}, msgspec"] for mode in MODES}
-            self._ratio(f"{case.name}, msgspec", series | with_msgspec, yardstick)
         self._compare_with_commit(case.name, series)
         if case is LARGE_REPLAY:
             processor = {each.name: [turn.processor for turn in values] for each, values in turns.items()}

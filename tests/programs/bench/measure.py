@@ -14,7 +14,7 @@ from typing import TypeVar
 from example_project.demo.serving import ApiServer
 
 from . import callgrind, worker
-from .cases import LARGE_REQUEST, REPLAY, WARM, Case
+from .cases import REPLAY, WARM, Case
 from .load import GUNICORN, Clients
 from .peers import INSTALLED
 from .workers import Worker, started
@@ -31,21 +31,15 @@ class Variant:
     name: str
     path: str
     worker: Worker
-    only: Case | None = None
 
     def takes(self, case: Case) -> bool:
-        if self.only:
-            return case == self.only
         return not (case.replay and self.path == UNPROTECTED)
 
 
-def variants(versions: Sequence[Worker], commit: str | None, with_msgspec: Worker | None = None) -> list[Variant]:
+def variants(versions: Sequence[Worker], commit: str | None) -> list[Variant]:
     today, *others = versions
     paths = {"unprotected": UNPROTECTED, "ATOMIC": "/atomic/", "LEASED": "/leased/"}
     in_other_workers = []
-    if with_msgspec:
-        for name, path in paths.items():
-            in_other_workers.append(Variant(f"{name}, msgspec", path, with_msgspec, only=LARGE_REQUEST))
     for other in others:
         for name, path in paths.items():
             in_other_workers.append(Variant(f"{commit}, {name}", path, other))

@@ -18,7 +18,4 @@ def _version(distribution: str) -> str | None:
 INSTALLED = {name: found for name in _APPS if (found := _version(name))}
 """With their versions."""
 
-MSGSPEC = _version("msgspec")
-"""The version of the extra for large JSON, if it is installed."""
-
 APPS = [app for name in INSTALLED if (app := _APPS[name])]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 import tracemalloc
@@ -113,18 +112,10 @@ def time_claims(count: int) -> float:
     return time.perf_counter() - began
 
 
-def uses_msgspec() -> bool:
-    from django_idempotency.core import fast_json  # Earlier commits lack it.
-
-    return fast_json.is_available()
-
-
 def serve() -> None:
     """Call the functions that the owner sends, until it closes the pipe or dies."""
     if Path(django_idempotency.__file__).resolve().parent != call_trace.PACKAGE:
         raise RuntimeError(f"{django_idempotency.__file__} was imported in place of {call_trace.PACKAGE}.")
-    if not os.environ.get("BENCH_MSGSPEC"):
-        sys.modules["msgspec"] = None  # Importing it now fails, as without the extra.
     _application()
     with Connection(int(sys.argv[1])) as pipe, suppress(EOFError):
         while True:

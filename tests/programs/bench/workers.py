@@ -20,8 +20,6 @@ from django.db import connection
 from tests.support.repository.releases import ROOT, export
 
 from . import database
-from .peers import MSGSPEC
-from .worker import uses_msgspec
 
 T = TypeVar("T")
 
@@ -71,18 +69,6 @@ def today_and(commit: str | None) -> Iterator[tuple[Worker, ...]]:
         with started(ROOT, name) as today, started(root, f"{name}_other") as other:
             other.call(database.make_tables)
             yield today, other
-
-
-@contextmanager
-def with_msgspec(like: Worker) -> Iterator[Worker | None]:
-    """A new worker of the same version and database, and the only one that uses msgspec. None without the extra."""
-    if not MSGSPEC:
-        yield None
-        return
-    with started(like.root, like.database, BENCH_MSGSPEC="1") as worker:
-        if not worker.call(uses_msgspec):
-            raise SystemExit(f"The package does not use msgspec {MSGSPEC}. Install another version.")
-        yield worker
 
 
 @contextmanager

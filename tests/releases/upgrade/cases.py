@@ -10,6 +10,7 @@ AMOUNT = "4711"
 JSON = '{"to": "Zoë", "amount": 4711, "rates": [1.50, 1e3, -0.0, null, true], "more": {"b": {}, "a": []}, "sent_at": 1}'
 FORM = {"body": "to=Zo%C3%AB+B&amount=4711&tag=b&tag=a&sent_at=", "content_type": "application/x-www-form-urlencoded"}
 LARGE_JSON = {"body": json.dumps({"text": "x" * 300 * 1024, "amount": 4711})}
+RARE_JSON = {"body": '{"amount": 4711, "rare": [0.100000000000000000001, 1e-5, 1e16, 18446744073709551617, "😀"]}'}
 LARGE_FORM = FORM | {"body": f"text={'x' * 1100 * 1024}&amount=4711"}
 MULTIPART = {
     "body": '--cut\r\nContent-Disposition: form-data; name="to"\r\n\r\nZoë\r\n'
@@ -29,6 +30,7 @@ SEALED = [request("user-without-a-row", "/token/")] + [
     for name, path, content in [
         ("json", "default/", {}),
         ("large-json", "default/", LARGE_JSON),
+        ("rare-json", "default/", RARE_JSON),
         ("form", "default/", FORM),
         ("large-form", "default/", LARGE_FORM),
         ("multipart", "default/", MULTIPART),
