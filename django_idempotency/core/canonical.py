@@ -17,7 +17,8 @@ JsonValue: TypeAlias = (
     "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
 )
 
-_ENCODER = msgspec.json.Encoder(order="sorted")
+_ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
+"""msgspec needs the hook for a subclass of ``str``, such as Django's ``SafeString``."""
 
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 
@@ -62,7 +63,10 @@ def canonicalize(raw: bytes) -> Document:
 
 
 def canonical_json(value: JsonValue) -> bytes:
-    """Return the same text for equal values: members are sorted, and there is no white space."""
+    """Return the same text for equal values: members are sorted, and there is no white space.
+
+    :param value: must have no float that is not finite, because msgspec writes those as null.
+    """
     try:
         return _ENCODER.encode(value)
     except UnicodeEncodeError:  # UTF-8 cannot hold half a surrogate pair. No other text begins with this word.
@@ -84,10 +88,10 @@ def _has_all_members(text: bytes, raw: bytes) -> bool:
 
 def _escape_strings(value: JsonValue) -> JsonValue:
     if isinstance(value, dict):
-        return dict(zip(map(ascii, value), map(_escape_strings, value.values()), strict=True))
+        return dict(zip(map(json.dumps, value), map(_escape_strings, value.values()), strict=True))
     if isinstance(value, list | tuple):
         return list(map(_escape_strings, value))
-    return ascii(value) if isinstance(value, str) else value
+    return json.dumps(value) if isinstance(value, str) else value
 
 
 class _NumberReader:

@@ -55,7 +55,7 @@ def test_values_that_a_view_can_tell_apart_stay_apart(subtests):
         ("Infinity", "-Infinity"),
         ("0.100000000000000000001", '"0.100000000000000000001"'),
         ('{"\\ud800":1}', '{"\\ud801":1}'),
-        ('"\\ud800"', json.dumps(ascii("\ud800"))),
+        ('"\\ud800"', json.dumps(json.dumps("\ud800"))),
         ("1e-400", "0.0"),
         ("1", "1.0"),
         ("0.0", "-0.0"),

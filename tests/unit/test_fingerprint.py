@@ -70,7 +70,7 @@ def test_the_form_of_a_scheme_never_changes():
         query="b=1&a=%FF",
         headers=(("X-Tenant", "acme"), ("Accept", "*/*")),
     )
-    body = hashlib.sha256(rb"""escaped {"'a'":"'\\ud800'","'b'":[1,1.0,null]}""").hexdigest()
+    body = hashlib.sha256(rb'escaped {"\"a\"":"\"\\ud800\"","\"b\"":[1,1.0,null]}').hexdigest()
     document = (
         f'{{"body":[[["","application/json"]],"json","{body}"],"handler":"","headers":{{"x-tenant":["acme"]}},'
         '"method":"POST","principal":"user:5","query":{"a":["ÿ"],"b":["1"]},"url":{"pk":"7"}}'
@@ -119,6 +119,17 @@ def test_url_arguments_have_no_order():
 
 def test_half_a_surrogate_pair_in_an_argument_counts():
     assert not same(content(url_kwargs={"name": "\udcfe"}), content(url_kwargs={"name": "\udcff"}))
+
+
+@pytest.mark.parametrize("text", ["7", "\udcff"], ids=ascii)
+def test_a_subclass_of_str_counts_by_its_text(text):
+    class Hidden(str):
+        __slots__ = ()
+
+        def __repr__(self):
+            return "hidden"
+
+    assert same(content(url_kwargs={Hidden("pk"): Hidden(text)}), content(url_kwargs={"pk": text}))
 
 
 def test_content_is_frozen_when_it_is_made():
