@@ -4,22 +4,25 @@ A value is either a *derived key* or a *reference*. An operation sends a derived
 from the record's scope, its key and the name of the step. A reference is an id that the project keeps in a model field.
 """
 
+# ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any
 
 from django.core.exceptions import ValidationError
-from django.db.models import Field
+from django.db import connections
+from django.db.models import Field, QuerySet
 
 from ..conf import current
 from ..models import IdempotencyKey
 from ..operations.derivation import derive_key
 
-_CHUNK = 900  # SQLite may take only 999 parameters.
+_CHUNK = 5000
+_INDEXED_CHUNK = 450  # The more values a query has, the more often the server scans the table despite an index.
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-(?P<version>[0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)
 
 
@@ -45,28 +48,55 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
     The caller may remove keys from ``listed`` while it iterates. Those are not yielded again.
     """
     namespace = current().DERIVED_KEY_NAMESPACE or None
-    records = IdempotencyKey.objects.using(alias).order_by("id").values_list("id", "scope", "key", "response_status")
+    records = _read_all(IdempotencyKey.objects.using(alias), "scope", "key", "response_status") if steps else ()
     spellings = {lower_uuid(text): text for text in listed}
-    rest = records
-    while steps and (chunk := list(rest[:_CHUNK])):
-        for _, scope, key, status in chunk:
-            for step in steps:
-                as_listed = spellings.get(derive_key(scope, key, step, namespace=namespace))
-                if as_listed is not None and as_listed in listed:
-                    yield as_listed, status
-        rest = records.filter(id__gt=chunk[-1][0])
+    for scope, key, status in records:
+        for step in steps:
+            as_listed = spellings.get(derive_key(scope, key, step, namespace=namespace))
+            if as_listed is not None and as_listed in listed:
+                yield as_listed, status
 
 
-def find_references(alias: str, listed: Iterable[str], field: Field[Any, Any]) -> set[str]:
+def find_references(alias: str, listed: Collection[str], field: Field[Any, Any]) -> set[str]:
     """Return the listed references that a row has in this field."""
+    rows = field.model._base_manager.using(alias).order_by()
+    size = _INDEXED_CHUNK
+    if len(listed) > size and _lacks_index(alias, field):  # The query for each chunk would read the whole table.
+        # SQLite may take only 999 parameters. A UUID takes two: as it is listed, and in lower case.
+        size = min(_CHUNK, (connections[alias].features.max_query_params or 2 * _CHUNK) // 2)
+        if len(listed) > size:
+            stored = (value for (value,) in _read_all(rows, field.name) if value is not None)
+            return _match(_convert(listed, field), stored)
     found: set[str] = set()
     rest = iter(listed)
-    while chunk := list(islice(rest, _CHUNK // 2)):  # A UUID is looked up as listed, and in lower case.
-        found |= _find_chunk_of_references(alias, chunk, field)
+    while chunk := list(islice(rest, size)):
+        values = _convert(chunk, field)
+        matching = rows.filter(**{f"{field.name}__in": [value for _, value in values]})
+        found |= _match(values, matching.values_list(field.name, flat=True))
     return found
 
 
-def _find_chunk_of_references(alias: str, listed: list[str], field: Field[Any, Any]) -> set[str]:
+def _read_all(rows: QuerySet[Any], *names: str) -> Iterator[tuple[Any, ...]]:
+    """Yield these fields of each row. Chunks need no cursor on the server, which PgBouncer could lose."""
+    rest = ordered = rows.order_by("pk").values_list("pk", *names)
+    while chunk := list(rest[:_CHUNK]):
+        yield from (row[1:] for row in chunk)
+        rest = ordered.filter(pk__gt=chunk[-1][0])
+
+
+def _lacks_index(alias: str, field: Field[Any, Any]) -> bool:
+    """Ask the database, because an index may have been made without the model."""
+    connection = connections[alias]
+    with connection.cursor() as cursor:
+        constraints = connection.introspection.get_constraints(cursor, field.model._meta.db_table).values()
+    if not any(each["primary_key"] for each in constraints):
+        return False  # A view shows no indexes, and cannot be read in chunks.
+    indexes = [each for each in constraints if each["index"] or each["unique"] or each["primary_key"]]
+    return not any(index["columns"][:1] == [field.column] for index in indexes)
+
+
+def _convert(listed: Iterable[str], field: Field[Any, Any]) -> list[tuple[str, Any]]:
+    """Return each reference with each value that the field may have for it."""
     values = []
     for text in listed:
         for spelling in {text, lower_uuid(text)}:
@@ -74,8 +104,11 @@ def _find_chunk_of_references(alias: str, listed: list[str], field: Field[Any, A
                 value = field.to_python(spelling)
                 field.run_validators(value)
                 values.append((text, value))
-    rows = field.model._base_manager.using(alias).values_list(field.name, flat=True)  # noqa: SLF001 - documented
-    wanted = [value for _, value in values]
-    found = set(rows.filter(**{f"{field.name}__in": wanted}))
-    # Compared again, because MariaDB ignores case.
-    return {text for text, value in values if value in found}
+    return values
+
+
+def _match(values: list[tuple[str, Any]], stored: Iterable[Any]) -> set[str]:
+    """Return the references whose value is stored. A filter alone would not do, because MariaDB ignores case."""
+    missing = {value for _, value in values}
+    missing.difference_update(each for each in stored if isinstance(each, Hashable))  # JSON may be a list.
+    return {text for text, value in values if value not in missing}

@@ -71,7 +71,7 @@ def _compare(
     def strike_off(report: reports.DatabaseReport) -> None:
         for field in _fields_on(report.database, fields):
             searched.add(field)
-            charged = (value for value in left if value not in charges.failed)
+            charged = [value for value in left if value not in charges.failed]
             booked.update(accounting.find_references(report.database, charged, field))
         for key, status in accounting.find_records(report.database, left, steps):
             cause = _compare_outcomes(status, is_unpaid=key in charges.failed or key in charges.refunded)
