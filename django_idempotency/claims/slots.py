@@ -14,6 +14,8 @@ from typing import Any
 from uuid import UUID, uuid4
 
 from django.db import Error as DatabaseFailure, connections, transaction
+from django.db.models import CharField, Exists, Func, Q, Value
+from django.db.models.lookups import Exact
 
 from ..conf import current
 from ..core.contexts import contextmanager
@@ -103,6 +105,18 @@ def take_slot(alias: str, *names: int | str, hangs_after: timedelta = timedelta.
         if slot.id not in in_use and slot.take(current().LEASE):
             return slot
     return None
+
+
+def are_surely_free(alias: str, names: Iterable[str]) -> Q:
+    """Return a condition: none of these slots is taken. It is false in a transaction whose snapshot may hide one."""
+    connection: Any = connections[alias]
+    is_free = Q(~Exists(claims_by_id(alias, [Slot(alias, name, uuid4()).id for name in names])))
+    if connection.vendor == "sqlite":  # Its only writer sees every commit.
+        return is_free
+    if connection.vendor == "mysql":
+        return is_free if connection.isolation_level == "read committed" else Q(pk__in=[])
+    isolation = Func(Value("transaction_isolation"), function="current_setting", output_field=CharField())
+    return is_free & Q(Exact(isolation, "read committed"))
 
 
 def find_slots(alias: str, names: Iterable[str]) -> list[tuple[Slot, bool]]:

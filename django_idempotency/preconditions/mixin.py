@@ -200,10 +200,13 @@ class PreconditionMixin(_Base):
         get_queryset = self.get_queryset
         alias = write_alias(self) if has_queryset(self) else None
         with replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
-            # The queryset may use select_for_update(), which needs a transaction. It gets a separate one, because
-            # SQLite lets the transaction below wait for other writers only if it begins with a write.
-            with transaction.atomic(using=alias):
+            # The transaction of the change must begin with the lock: an earlier snapshot would hide what other writers
+            # commit meanwhile, and SQLite waits for them only if a transaction begins with a write.
+            try:
                 instance = self.get_object()
+            except transaction.TransactionManagementError:  # The queryset uses select_for_update().
+                with transaction.atomic(using=alias):
+                    instance = self.get_object()
             alias = alias or router.db_for_write(type(instance), instance=instance)
             with transaction.atomic(using=alias):
                 return self._run_handler(handle, self._lock_and_check(instance, alias), alias)
@@ -211,8 +214,9 @@ class PreconditionMixin(_Base):
     def _lock_and_check(self, instance: Model, alias: str) -> LockedVersion:
         action = self._running_action
         is_past_check = action is not None and action.is_past_check(instance)  # First: SQLite locks by a write.
+        compares_row = has_tag(self.request) and self.detect_changes
         try:
-            version = LockedVersion(instance, self._require_version_field(instance), alias)
+            version = LockedVersion(instance, self._require_version_field(instance), alias, with_digest=compares_row)
         except ObjectDoesNotExist:
             raise PreconditionFailed from None
         if is_past_check:
@@ -220,9 +224,8 @@ class PreconditionMixin(_Base):
         self._check_preconditions(version)
         if action:
             action.accept(version, is_edit=self._is_changing)
-        elif has_tag(self.request) and self.detect_changes:
-            slot, *_ = version.reserve()
-            slot.release()  # The row stays locked until its version has risen.
+        elif compares_row:
+            version.refuse_if_reserved()
         return version
 
     def _check_preconditions(self, version: LockedVersion) -> None:
@@ -250,11 +253,12 @@ class PreconditionMixin(_Base):
             transaction.set_rollback(True, using=alias)
         if transaction.get_rollback(using=alias):
             return False
-        version.finish_change()
-        self._show_stored_version(response, version)
         is_shown = version.is_same_row(self._find_shown_instance(response))
         is_final = self._running_action is None  # An action may go on to write.
-        self._own_row_digest = version.digest_row() if self.detect_changes and is_shown and is_final else None
+        needs_digest = self.detect_changes and is_shown and is_final
+        version.finish_change(with_digest=needs_digest)
+        self._show_stored_version(response, version)
+        self._own_row_digest = version.digest_row() if needs_digest else None
         return True
 
     def _make_action_conditional(self, handler: Callable[..., Response]) -> Callable[..., Response]:

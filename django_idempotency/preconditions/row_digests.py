@@ -27,8 +27,8 @@ def digest_locked_row(instance: Model, version_field: Field[Any, Any], alias: st
     """Return the digest of the row as it is now. Only a locking read sees past the snapshot of MySQL."""
     no_key = connections[alias].features.has_select_for_no_key_update
     rows = _select_row(instance, alias).select_for_update(no_key=no_key)
-    values = rows.values_list(*_select_columns(instance, version_field).values()).first()
-    return OF_NO_ROW if values is None else _digest(values)
+    values = rows.values_list(*select_columns(instance, version_field).values()).first()
+    return OF_NO_ROW if values is None else digest_values(values)
 
 
 def digest_shown_row(
@@ -44,7 +44,7 @@ def digest_shown_row(
     alias = instance._state.db
     if alias is None or (connections[alias].in_atomic_block and cannot_commit(connections[alias])):
         return OF_NO_ROW
-    columns = _select_columns(instance, version_field)
+    columns = select_columns(instance, version_field)
     stored = _select_row(instance, alias).annotate(**columns).first()
     if stored is None:
         return OF_NO_ROW
@@ -59,7 +59,7 @@ def digest_shown_row(
         if is_unseen and not _is_own_update(updates, instance, field, in_row, alias):
             logger.info("An ETag is sent stale, because the row has another value of %s than its instance.", field)
             return OF_NO_ROW
-    return _digest([getattr(stored, name) for name in columns])
+    return digest_values([getattr(stored, name) for name in columns])
 
 
 def _is_own_update(updates: OwnUpdates, instance: Model, field: Field[Any, Any], in_row: object, alias: str) -> bool:
@@ -110,7 +110,7 @@ def _select_row(instance: Model, alias: str) -> QuerySet[Model]:
     return instance._meta.model._base_manager.using(alias).filter(pk=instance.pk).order_by("pk")
 
 
-def _select_columns(instance: Model, version_field: Field[Any, Any]) -> dict[str, ExpressionWrapper[Any]]:
+def select_columns(instance: Model, version_field: Field[Any, Any]) -> dict[str, ExpressionWrapper[Any]]:
     """Return the annotations that read what is digested: each stored column but the version, as the driver gives it.
 
     The plain ``Field()`` keeps a custom field from making its own object, whose ``repr`` may differ in each process.
@@ -119,7 +119,7 @@ def _select_columns(instance: Model, version_field: Field[Any, Any]) -> dict[str
     return {f"idempotency_raw_{field.attname}": ExpressionWrapper(F(field.attname), Field()) for field in fields}
 
 
-def _digest(values: Any) -> str:
+def digest_values(values: Any) -> str:
     text = repr([bytes(value) if isinstance(value, memoryview) else value for value in values])
     # The secret keeps clients from guessing a column that the body does not show.
     return salted_hmac("django_idempotency.etag.row", text, algorithm="sha256").hexdigest()[: len(OF_NO_ROW)]

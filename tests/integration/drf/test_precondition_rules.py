@@ -10,12 +10,11 @@ from functools import partial
 from random import Random
 
 import pytest
-from django.db import connection
 from hypothesis import HealthCheck, Phase, given, settings, strategies as st
 
 from django_idempotency.storage.ages import unfinished_keys
 from tests.support.payments.order_programs import Shop, edits, patches, payments
-from tests.support.sites.versioned import concurrency_fields
+from tests.support.sites.versioned import concurrency_fields, set_isolation
 from tests.support.timing.interleaving import Threads
 
 pytestmark = pytest.mark.wide
@@ -31,15 +30,6 @@ generated = settings(
 version_fields = st.sampled_from(["integer", "django-concurrency"])
 isolation_levels = st.sampled_from(["READ COMMITTED", "READ COMMITTED", "REPEATABLE READ"])
 any_request = edits() | payments() | patches
-
-
-def set_isolation(level):
-    if connection.vendor == "mysql":
-        connection.settings_dict = {**connection.settings_dict, "OPTIONS": {**connection.settings_dict["OPTIONS"]}}
-        connection.settings_dict["OPTIONS"]["isolation_level"] = level
-    elif connection.vendor == "postgresql":
-        with connection.cursor() as cursor:
-            cursor.execute(f"SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}")
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 from concurrency import fields as concurrency_fields  # noqa: F401 - tests take it from here, for the line below
 from django.contrib.auth.models import User
+from django.db import connection
 from django.db.models.signals import post_migrate
 from rest_framework.decorators import action
 from rest_framework.response import Response
@@ -25,14 +26,24 @@ def serializer_of(model):
 def prepare_serving(settings, mixins):
     """Return a function that serves a model in a viewset with preconditions and these mixins."""
 
-    def serve_model(model, **attributes):
+    def serve_model(model, *, has_preconditions=True, **attributes):
         attributes = {"queryset": model.objects.all(), "serializer_class": serializer_of(model), **attributes}
         router = SimpleRouter()
-        router.register("accounts", type("Orders", (*mixins, PreconditionMixin, ModelViewSet), attributes), "order")
+        bases = (*mixins, PreconditionMixin, ModelViewSet) if has_preconditions else (*mixins, ModelViewSet)
+        router.register("accounts", type("Orders", bases, attributes), "order")
         return serve(settings, User(pk=1), router.urls)
 
     settings.IDEMPOTENCY = {"METHODS": ["POST", "PUT", "PATCH", "DELETE"]}
     return serve_model
+
+
+def set_isolation(level):
+    if connection.vendor == "mysql":
+        connection.settings_dict = {**connection.settings_dict, "OPTIONS": {**connection.settings_dict["OPTIONS"]}}
+        connection.settings_dict["OPTIONS"]["isolation_level"] = level
+    elif connection.vendor == "postgresql":
+        with connection.cursor() as cursor:
+            cursor.execute(f"SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}")
 
 
 def save(view, order):
