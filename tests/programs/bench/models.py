@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrency.fields import AutoIncVersionField
 from django.db import models
 
 
@@ -20,3 +21,31 @@ class Entry(models.Model):
 
     def __str__(self) -> str:
         return str(self.amount)
+
+
+class Editable(models.Model):
+    title = models.CharField(max_length=100)
+    text = models.TextField()
+    changed = models.DateTimeField(auto_now=True)
+
+    class Meta:
+        abstract = True
+
+    def __str__(self) -> str:
+        return self.title
+
+
+class Article(Editable):
+    version = models.PositiveIntegerField(default=1)
+
+
+class ArticleWithVersionField(Editable):
+    version = AutoIncVersionField()
+
+
+class Booking(models.Model):
+    charge = models.CharField(max_length=40)
+    indexed_charge = models.CharField(max_length=40, db_index=True)
+
+    def __str__(self) -> str:
+        return self.charge
