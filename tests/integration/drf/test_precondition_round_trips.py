@@ -1,6 +1,8 @@
 """A change with ``If-Match`` takes few round trips, and still meets each rival."""
 
+from functools import partial
 from threading import Event
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -8,6 +10,7 @@ from concurrency import triggers
 from django.db import connection, transaction
 from rest_framework.response import Response
 
+from django_idempotency.preconditions.versions import describe_row
 from tests.support.databases.advisory_locks import run_together
 from tests.support.databases.wire import Wire
 from tests.support.sites.versioned import action_that, concurrency_fields, set_isolation, stored
@@ -118,3 +121,16 @@ def test_the_handler_sees_the_version_that_a_trigger_has_stored_for_the_incremen
     cached = model.objects.get()
     send = serve_model(model, update=update, **({"get_object": lambda _: cached} if is_cached else {}))
     assert (send("put", 1, if_match='"1"').json(), stored(model)) == (1, ("new", "old", 21))
+
+
+@without_keys
+def test_a_row_in_a_database_without_keys_meets_the_slot_of_an_action(replicated, serve_model, settings):
+    def route(model, **_):
+        return "replica" if model is replicated else "default"
+
+    settings.DATABASE_ROUTERS = [SimpleNamespace(db_for_read=route, db_for_write=route)]
+    send = partial(serve_model(replicated), "patch", 1, if_match='"1"')
+    reservation = describe_row(replicated.objects.get(), replicated._meta.get_field("version"), "replica")
+    with reservation.take_for_action().kept():
+        assert send().status_code == 412
+    assert send().status_code == 200
