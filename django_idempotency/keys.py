@@ -6,7 +6,6 @@ import io
 import json
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import cache
 from typing import Any
 from urllib.parse import quote_plus
@@ -31,15 +30,14 @@ FORM_ERRORS = (MultiPartParserError, SuspiciousOperation, LookupError)
 """What Django raises for a multipart form that it cannot parse. Some releases raise LookupError for a wrong charset."""
 
 
-@dataclass(frozen=True)
 class KeyFinder:
     """Returns the key of a request, or None.
 
     :param place: where the key belongs, in words for the client.
     """
 
-    place: str
-    find: Callable[[Any], Any]
+    def __init__(self, place: str, find: Callable[[Any], Any]) -> None:
+        self.place, self.find = place, find
 
     def __call__(self, request: Any) -> Any:
         return self.find(request)

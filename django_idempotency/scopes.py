@@ -20,7 +20,6 @@ from typing import Any
 from uuid import UUID, uuid4
 
 from django.conf import settings
-from django.contrib.sessions.backends import signed_cookies
 from django.core.exceptions import ValidationError
 from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections, router
@@ -178,6 +177,8 @@ def name_session(secret: str) -> str:
 
 def name_guest(request: Any) -> str | None:
     """Return the guest's name, or None if the client has no cookie for this session yet. This may add a guest id."""
+    from django.contrib.sessions.backends import signed_cookies  # Only a project with sessions needs it.
+
     session = request.session
     guest_id = session.get(_GUEST_ID)  # This loads the session, which drops a key that is made up or has expired.
     if isinstance(session, signed_cookies.SessionStore):

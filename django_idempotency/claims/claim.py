@@ -43,7 +43,6 @@ from ..internals.generators import close_generators
 from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
-from ..storage.dialects import Now
 from ..storage.retention import coverage
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
@@ -405,6 +404,8 @@ class Claim:
 
     def _is_worth_a_retry(self) -> bool:
         """A retry helps if another attempt has the key by now, or if the database is down."""
+        from ..storage.dialects import Now  # A request that succeeds needs no query by the ORM.
+
         kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
         try:
             return repeat_if_broken(connections[self.store.alias], kept.exists)

@@ -41,7 +41,6 @@ from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, Record
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..storage import store_for
-from ..storage.dialects import Now
 from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.schema import explain_schema, is_missing
@@ -185,6 +184,8 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
 
 def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Look up the recorded response without claiming, because a claim would take the key of an expired record."""
+    from ..storage.dialects import Now  # A request that succeeds needs no query by the ORM.
+
     store, row = attempt.store, attempt.row
     store.now()  # This also finds out whether there is a standby, as a claim normally does.
     is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()

@@ -22,7 +22,6 @@ from ..core.headers import CORRECTABLE, REFUSED_BEFORE
 from ..core.keys import framed_digest, record_id, uuid8
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimRow, Record, RecordedResponse
-from ..storage.replacing import replace_record
 from .claim import Claim
 from .keyed_request import KeyedRequest
 
@@ -73,6 +72,8 @@ def take_place(claim: Claim, refusal: Record) -> None:
 
     :raises LeaseLost: another request has taken the claim over, or the refusal has expired.
     """
+    from ..storage.replacing import replace_record  # Few requests are corrections.
+
     row = replace(claim.row, id=record_id(claim.row.scope, claim.row.key))
     if not (claim.store.release(claim.row.id, row.owner_token) and replace_record(claim.store.alias, refusal, row)):
         claim.ended = RequestOutcome.FENCED

@@ -40,7 +40,7 @@ class Action(Enum):
     """Roll back, and send 503 instead of the response, so that the client tries again."""
 
 
-@dataclass
+@dataclass(eq=False)
 class TransactionHealth:
     """What has gone wrong with the transactions of a claim. Update it before a rollback makes Django forget."""
 

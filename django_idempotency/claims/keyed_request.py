@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ..core.spellings import ComparedCall
 
 
-@dataclass
+@dataclass(eq=False)
 class KeyedRequest:
     """A request with its key.
 

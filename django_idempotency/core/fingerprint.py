@@ -178,7 +178,10 @@ MediaType: TypeAlias = tuple[tuple[str, str], ...]
 """The name of a media type, its parameters, and headers such as Content-Encoding."""
 
 
-@dataclass(frozen=True)
+# Not frozen: that would make these classes slower to define, at the start of each worker.
+
+
+@dataclass
 class EmptyBody:
     """No body at all, whatever the content type is. An empty form and an empty file are something else."""
 
@@ -188,7 +191,7 @@ class EmptyBody:
 # Error reports show local variables, and even a digest lets their readers guess a PIN. So bodies have no repr.
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False)
 class JsonBody:
     """A JSON body, unparsed: the parser of the project may round numbers."""
 
@@ -198,7 +201,7 @@ class JsonBody:
     canonical_sha256: str | None = None  # Set by parse_ahead(), so that the body is not parsed twice.
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False)
 class FormBody:
     """The fields of a form, in the order in which the client sent them."""
 
@@ -207,7 +210,7 @@ class FormBody:
     unparsed: OpaqueBody | None = None  # as in JsonBody
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False)
 class FileDigest:
     """What a view can see of an uploaded file, with the SHA-256 of its content."""
 
@@ -217,7 +220,7 @@ class FileDigest:
     sha256: str
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False)
 class MultipartBody:
     """A multipart form. Its boundary is not compared, since each attempt has another one."""
 
@@ -226,7 +229,7 @@ class MultipartBody:
     media_type: MediaType = ()
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False)
 class OpaqueBody:
     """The SHA-256 of any other body."""
 
@@ -237,7 +240,7 @@ class OpaqueBody:
 Body: TypeAlias = EmptyBody | JsonBody | FormBody | MultipartBody | OpaqueBody
 
 
-@dataclass(frozen=True)
+@dataclass
 class Content:
     """What is compared of a request.
 
@@ -262,7 +265,7 @@ class Content:
         for name, value in kwargs.items():
             if not isinstance(value, str):
                 raise TypeError(f"The URL argument {name!r} must be given as text, not {type(value).__name__}.")
-        object.__setattr__(self, "url_kwargs", dict(kwargs))
+        self.url_kwargs = dict(self.url_kwargs)
         # Bodies of an unknown kind would otherwise be equal to each other.
         body: object = self.body
         if not isinstance(body, Body):
