@@ -146,8 +146,7 @@ class Sealing(str, Enum):
     """There is no partition for the record's expiry time. Create it, and seal again."""
 
 
-@dataclass(slots=True)
-class ClaimAnswer:
+class ClaimAnswer(NamedTuple):
     verdict: Verdict
     record: Record | None = None
     backend_pid: int | None = None

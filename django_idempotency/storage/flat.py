@@ -72,9 +72,9 @@ class FlatStore(PortableStore):
         else:
             answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
         # This names the server if its commits wait for a standby. The claim has called now(), which looks that up.
-        answer.primary = primaries.get(connections[self.alias])
+        answer = answer._replace(primary=primaries.get(connections[self.alias]))
         if watch_transaction and claim.silence is not None:
-            answer.backend_pid = self.watch_transaction(claim.silence)
+            answer = answer._replace(backend_pid=self.watch_transaction(claim.silence))
         if savepoint_after:
             savepoint_after.send()
         return answer

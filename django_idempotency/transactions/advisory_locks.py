@@ -28,14 +28,12 @@ from .state import is_begun
 
 logger = logging.getLogger("django_idempotency")
 
-_UNLOCK = re.compile(r'\bpg_advisory_unlock(_shared|_all)?"?\s*\(', re.IGNORECASE)
-_SHARED_LOCK = re.compile(r'\bpg_(try_)?advisory_lock_shared"?\s*\(', re.IGNORECASE)
-_ONLY_UNLOCK = re.compile(
-    r"\s* SELECT \s+ (pg_catalog\.)? pg_advisory_unlock\w* \s* \( [^;]* \) (\s+ AS \s+ \w+)? [\s;]*",
-    re.IGNORECASE | re.VERBOSE,
-)
-_COMMENT = re.compile(r"--[^\n]*|/\*.*?\*/", re.DOTALL)
-_MYSQL_UNLOCK = re.compile(r"\bRELEASE_(LOCK|ALL_LOCKS)\s*\(", re.IGNORECASE)
+# Not compiled ahead, which would slow down the start of each worker. Few projects have advisory locks.
+_UNLOCK = r'(?i)\bpg_advisory_unlock(_shared|_all)?"?\s*\('
+_SHARED_LOCK = r'(?i)\bpg_(try_)?advisory_lock_shared"?\s*\('
+_ONLY_UNLOCK = r"(?ix) \s* SELECT \s+ (pg_catalog\.)? pg_advisory_unlock\w* \s* \( [^;]* \) (\s+ AS \s+ \w+)? [\s;]*"
+_COMMENT = r"(?s)--[^\n]*|/\*.*?\*/"
+_MYSQL_UNLOCK = r"(?i)\bRELEASE_(LOCK|ALL_LOCKS)\s*\("
 
 # A text that changes with each transaction, and with each row that it writes. NULL if the server does not count rows.
 _WRITES = """(
@@ -114,17 +112,17 @@ class LockKeeper(db.TransparentWrapper):
     def _prepare(self, sql: Any, params: Any, many: bool) -> bool:
         """Do what must come before a statement. Return ``False`` if it is not to be sent now."""
         text = str(sql)
-        if self._connection.vendor == "mysql" and _MYSQL_UNLOCK.search(text):
+        if self._connection.vendor == "mysql" and re.search(_MYSQL_UNLOCK, text):
             self._warning = _RELEASED_EARLY
         if self._connection.vendor != "postgresql":
             return True
         is_broken = db.cannot_commit(self._connection)
-        if _UNLOCK.search(text):
+        if re.search(_UNLOCK, text):
             if is_broken:
                 is_postponed = self._postpone(sql, params, many)
                 return not is_postponed or _is_handling_temporary_error()
             self._hold_until_commit()
-        elif _SHARED_LOCK.search(text) and not is_broken:
+        elif re.search(_SHARED_LOCK, text) and not is_broken:
             writes, has_shared_lock = self._read_row(_BEFORE_SHARED_LOCK)
             if not has_shared_lock:
                 self._writes_before_shared_lock = writes
@@ -179,7 +177,7 @@ class LockKeeper(db.TransparentWrapper):
         """Keep an unlock for later. Return ``False`` if it may do more, which must not run after a rollback."""
         if hasattr(sql, "as_string"):
             sql = sql.as_string(self._connection.connection)
-        if many or not _ONLY_UNLOCK.fullmatch(_COMMENT.sub(" ", str(sql))):
+        if many or not re.fullmatch(_ONLY_UNLOCK, re.sub(_COMMENT, " ", str(sql))):
             self._is_stuck = True
             return False
         self._postponed.append((sql, params))
