@@ -22,8 +22,8 @@ _ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
 
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 
-_LONGEST_FLOAT = 16
-"""In characters, with the point. A float keeps 15 digits."""
+_DIGITS_OF_FLOAT = 15
+"""A float keeps so many. Where characters are counted, the point counts as one of them."""
 
 _MOST_PLACES = 40
 """A number that begins further from the point is written with an exponent. Otherwise 1e999999999 would fill memory."""
@@ -101,6 +101,8 @@ class _NumberReader:
 
     def read(self, lexeme: str) -> float | msgspec.Raw:
         if "e" in lexeme or "E" in lexeme or len(lexeme) > _MOST_PLACES:
+            if len(lexeme) <= _DIGITS_OF_FLOAT and 1e-40 < abs(value := float(lexeme)) < 1e14:
+                return value  # The lines below would return the same, but slowly.
             number = Decimal(lexeme, ALL_DIGITS).normalize(ALL_DIGITS)
             if abs(number.adjusted()) > _MOST_PLACES:
                 self.are_floats = False
@@ -109,7 +111,7 @@ class _NumberReader:
             if "." not in lexeme:
                 lexeme += "."  # 1e2 is not the integer 100.
         digits = lexeme.rstrip("0")
-        if len(digits) <= _LONGEST_FLOAT:
+        if len(digits.lstrip("-0.")) <= _DIGITS_OF_FLOAT:
             return float(digits)
         self.are_floats = False
         return msgspec.Raw(digits)

@@ -189,7 +189,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("recovery/choosing.py", "lambda system: system.seconds_ahead + system.seconds_used", "lambda system: 0"),
     ),
     "repeated names": (Edit("core/canonical.py", "if _has_all_members(text, raw):", "if True:"),),
-    "long numbers": (Edit("core/canonical.py", "if len(digits) <= _LONGEST_FLOAT:", "if True:"),),
+    "long numbers": (Edit("core/canonical.py", 'if len(digits.lstrip("-0.")) <= _DIGITS_OF_FLOAT:', "if True:"),),
     "body of the view": (Edit("drf/parsing.py", " and raw == compared:", ":"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
     "unknown status in an export": (

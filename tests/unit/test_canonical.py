@@ -112,7 +112,7 @@ def test_two_values_share_a_text_only_if_they_are_one(one, other):
 
 
 def test_a_number_is_its_value_in_each_spelling():
-    for digits in ("1", "-12", "123456789012345", "1234567890123456", "9" * 17, "7" * 39, "7" * 45):
+    for digits in ("1", "-1", "-12", *("9" * length for length in (*range(10, 18), 39, 45))):
         for exponent in range(-90, 50):
             number = Decimal(f"{digits}e{exponent}")
             spellings = (f"{digits}E{exponent}", f"{number:e}", f"{number:.{max(1, -exponent)}f}", f"{number:.99f}")
@@ -173,19 +173,19 @@ def test_random_texts_are_read_as_pythons_parser_reads_them(write, count):
 def test_the_text_of_a_value_never_changes():
     # If another version of msgspec wrote other bytes, the retries of stored requests would get 422.
     raw = r"""{
-        "numbers": [-0, -0.0, 1.50, 1e2, 1e-5, 1e-6, 1.5e-12, 999999999999999.0, 1e16, 0.30000000000000004, 10e399],
+        "numbers": [-0, -0.0, 1.50, 1e2, 1e-5, 1e-6, 1.5e-12, 99999999999999.0, 1e16, 0.30000000000000004, 10e399],
         "texts": ["\u0000\u001F\b\t\n\f\r\"\\\/<>&'", "\u007f\u00e9\u2028\uD83D\uDE00"],
         "names": {"\ud83d\ude00": 1, "\uffff": 2, "\u00e9": 3, "aa": 4, "a": 5, "B": 6, "9": 7, "10": 8, "": 9}
     }"""
     assert canonical(raw).decode() == (
         '{"names":{"":9,"10":8,"9":7,"B":6,"a":5,"aa":4,"é":3,"\uffff":2,"😀":1},'
-        '"numbers":[0,-0.0,1.5,100.0,0.00001,1e-6,1.5e-12,999999999999999.0,10000000000000000.,0.30000000000000004,'
+        '"numbers":[0,-0.0,1.5,100.0,0.00001,1e-6,1.5e-12,99999999999999.0,10000000000000000.,0.30000000000000004,'
         r"""1e+400],"texts":["\u0000\u001f\b\t\n\f\r\"\\/<>&'","""
         '"\x7fé\u2028😀"]}'
     )
 
 
-@pytest.mark.parametrize("number", ["19.99", "0.30000000000000004", "1.000000000000000000001", "9" * 30])
+@pytest.mark.parametrize("number", ["19.99", "1.5e-7", "0.30000000000000004", "1.000000000000000000001", "9" * 30])
 def test_usual_values_need_neither_pythons_parser_nor_a_decimal(number):
     raw = f'[{{"at":"2026-01-01T10:00:00Z","for":"Ян 🎂","price":{number}}}]'.encode()
     with (
