@@ -25,9 +25,10 @@ from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import error_class
 from ..transactions.held_work import held_work
 from . import staged_tasks
+from .commit_hooks import TaskHook, find_sender
 from .errors import MayBeSent
 from .queues import CELERY_HELD, CELERY_TAKEN
-from .sending import BATCH_SECONDS, Patience, send_committed
+from .sending import BATCH_SECONDS, send_committed
 from .sending_once import send_unstored
 from .stored_messages import encode_held_message
 
@@ -41,12 +42,10 @@ _POLLING_LOOKS, _POLLING_SECONDS = 3, 0.05
 
 
 @dataclass(eq=False)
-class HeldTask:
+class HeldTask(TaskHook):
     """A message, and the hook that sends it."""
 
-    alias: str
     call: HeldCall
-    patience: Patience
     survives_rollback: bool
     """True if ``delay()`` was called in an ``except`` block, as for an alert. It is then sent even after a rollback."""
     row: StagedTask | None = None
@@ -55,14 +54,14 @@ class HeldTask:
     """Whether it is sent, or is now up to the outbox."""
     _looks: list[float] = field(default_factory=list)
 
-    def __call__(self) -> None:
+    def _send(self) -> None:
         if self.has_left:
             return
         hit_failpoint("before_hooks")
         self.has_left = True
         row = self.row or self._store_alone()
         if row is not None:
-            send_committed(self.alias, row, self.patience, self.call.read())
+            send_committed(self.sender, row, self.call.read())
 
     def build_row(self, kind: str = CELERY_HELD) -> StagedTask:
         # Not the id of the task, which need be neither a UUID nor unique.
@@ -73,9 +72,9 @@ class HeldTask:
 
     def _store_alone(self) -> StagedTask | None:
         """Commit the row of a task whose transaction has not. Without a database, send the task without a row."""
-        row = self.build_row()
+        alias, row = self.sender.alias, self.build_row()
         try:
-            repeat_if_broken(connections[self.alias], lambda: staged_tasks.add(self.alias, row))
+            repeat_if_broken(connections[alias], lambda: staged_tasks.add(alias, row))
         except IntegrityError:
             pass  # Only the answer to the first attempt was lost.
         except DatabaseFailure as failure:
@@ -95,8 +94,8 @@ class HeldTask:
     def send_now(self) -> None:
         """:raises Exception: the broker has not confirmed the message. If it surely lacks it, the task stays held."""
         if self.row is not None:
-            if not connections[self.alias].in_atomic_block:  # An earlier hook of on_commit is waiting.
-                self()
+            if not connections[self.sender.alias].in_atomic_block:  # An earlier hook of on_commit is waiting.
+                self.run()
             return
         error = send_unstored(self.call.read(), BATCH_SECONDS)
         self.has_left = error is None or isinstance(error, MayBeSent)
@@ -110,14 +109,14 @@ class HeldTasks:
         self._connection = claim.connection
         self._alias = claim.store.alias
         self._tasks: list[HeldTask] = []
-        self._patience = Patience()
+        self._sender = find_sender(claim.connection)
         self._handled_at_commit: BaseException | None = None
         """The exception that was already being handled before the COMMIT, and so is no failure of the COMMIT."""
 
     def add(self, call: HeldCall, *, survives_rollback: bool) -> None:
-        task = HeldTask(self._alias, call, self._patience, survives_rollback)
+        task = HeldTask(self._sender, call, survives_rollback)
         self._tasks.append(task)
-        self._connection.on_commit(task)
+        task.register(self._connection)
 
     def find(self, task_ids: set[str]) -> list[HeldTask]:
         """Return the messages without which these tasks would never run."""
@@ -133,7 +132,7 @@ class HeldTasks:
             return
         self._handled_at_commit = sys.exc_info()[1]
         for task in self._find_dropped_survivors():
-            self._connection.on_commit(task)
+            task.register(self._connection)
         waiting = self._find_waiting()
         rows = [task.build_row() for task in self._tasks if task in waiting and not task.has_left and not task.row]
         try:
@@ -169,7 +168,7 @@ class HeldTasks:
         task.row = None  # It is rolled back.
         connection = connections[self._alias]
         if not connection.in_atomic_block:
-            task()
+            task.run()
             return
         # The transaction of the caller is still open, and the exception may roll it back too.
         error = send_unstored(task.call.read(), BATCH_SECONDS)
@@ -177,7 +176,7 @@ class HeldTasks:
             raise error
         if error is not None:
             staged_tasks.add(self._alias, task.build_row())
-            connection.on_commit(task)
+            task.register(connection)
 
     def _list_as_doubtful(self, task: HeldTask) -> None:
         """If the COMMIT has succeeded, a sweeper may have sent the task already."""

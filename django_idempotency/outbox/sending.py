@@ -16,7 +16,6 @@ import logging
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from uuid import UUID
 
@@ -24,13 +23,13 @@ from django.db import connections
 
 from ..core.errors import OutcomeUnknown
 from ..core.processes import per_process
-from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage.encryption import MissingSecret
 from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
+from .confirmed_tasks import ConfirmedTasks
 from .errors import BrokerUnreachable, describe_failure
 from .queues import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, UnbuiltMessage
 from .sending_once import send_once
@@ -40,6 +39,9 @@ from .threads import send_within, try_to_send
 logger = logging.getLogger("django_idempotency")
 
 BATCH_SECONDS = 10.0
+
+_PATIENCE_SECONDS = 1.0
+"""How long the tasks of one COMMIT may hold the response."""
 
 _FOREGROUND_SECONDS = 0.2
 """After this time, the other tasks of a COMMIT go out in the background. That takes a connection to the database."""
@@ -52,23 +54,24 @@ Attempts = dict[StagedTask, Exception | None]
 """The error of each task that was tried, or None if it was sent."""
 
 
-@dataclass
-class Patience:
-    """How long the tasks of one COMMIT may hold the response."""
+class Sender:
+    """What the tasks of one COMMIT share."""
 
-    seconds: float = 1.0
-    spent: float = 0.0
-    is_replicated: bool | None = None
-    """None until the first task has waited for the standby."""
+    def __init__(self, alias: str) -> None:
+        self.alias = alias
+        self.confirmed = ConfirmedTasks(alias)
+        self.seconds_spent = 0.0
+        self.is_replicated: bool | None = None
+        """None until the first task has waited for the standby."""
 
 
-def send_committed(alias: str, row: StagedTask, patience: Patience, held: HeldMessage | None = None) -> None:
+def send_committed(sender: Sender, row: StagedTask, held: HeldMessage | None = None) -> None:
     """Try to send a task. Its effect is committed, so this raises only what ``task_eager_propagates`` asks for."""
-    propagated = None
+    alias, propagated = sender.alias, None
     try:
-        if patience.is_replicated is None:
-            patience.is_replicated = _is_replicated(alias)
-        if not patience.is_replicated:
+        if sender.is_replicated is None:
+            sender.is_replicated = _is_replicated(alias)
+        if not sender.is_replicated:
             return
         stored = held or read_message(row)
         message = _take_and_build(alias, row, stored) if isinstance(stored, UnbuiltMessage) else stored
@@ -79,32 +82,32 @@ def send_committed(alias: str, row: StagedTask, patience: Patience, held: HeldMe
         if isinstance(message, Message) and (message.broker is None or connections[alias].in_atomic_block):
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
-            _record(alias, {row: error}, {row: message})
+            _note(sender.confirmed, {row: error}, {row: message})
         else:
-            _send_to_broker(alias, row, message, patience)
+            _send_to_broker(sender, row, message)
     except Exception as failure:  # noqa: BLE001
         logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
     if propagated is not None:
         raise propagated
 
 
-def _send_to_broker(alias: str, row: StagedTask, message: Message | HeldMessage, patience: Patience) -> None:
+def _send_to_broker(sender: Sender, row: StagedTask, message: Message | HeldMessage) -> None:
     """Send while the response can wait, and otherwise in the background."""
     began = time.monotonic()
     if began < _avoided_until.get(message.broker, 0):
         return
-    if patience.spent >= _FOREGROUND_SECONDS:
-        _background().add(alias, row.pk)
+    if sender.seconds_spent >= _FOREGROUND_SECONDS:
+        _background().add(sender.alias, row.pk)
         return
     if isinstance(message, HeldMessage):
-        error = send_once(alias, row, message, patience.seconds - patience.spent)
+        error = send_once(sender.confirmed, row, message, _PATIENCE_SECONDS - sender.seconds_spent)
     else:
-        [error] = send_within(patience.seconds - patience.spent, [message])
+        [error] = send_within(_PATIENCE_SECONDS - sender.seconds_spent, [message])
     if isinstance(error, BrokerUnreachable):
         _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
     if isinstance(message, Message):
-        _record(alias, {row: error}, {row: message})
-    patience.spent += time.monotonic() - began
+        _note(sender.confirmed, {row: error}, {row: message})
+    sender.seconds_spent += time.monotonic() - began
 
 
 def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message | None:
@@ -116,7 +119,7 @@ def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Mes
     try:
         message = build_and_save_message(alias, row, unbuilt)
     except Exception as error:  # noqa: BLE001 - recorded with the task
-        _record(alias, {row: error}, {})
+        _keep(alias, row, error)
         return None
     staged_tasks.leave_to_sender(alias, row)
     return message
@@ -151,7 +154,11 @@ def _send_rows(
             staged_tasks.give_back(alias, rows)
             counted["tasks_kept"] += len(rows)
             break
-        attempts = _send_batch(alias, rows)
+        confirmed = ConfirmedTasks(alias)
+        try:
+            attempts = _send_batch(confirmed, rows)
+        finally:
+            confirmed.record()
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
         unreachable |= {row.name for row, error in attempts.items() if isinstance(error, BrokerUnreachable)}
@@ -168,7 +175,7 @@ def _is_replicated(alias: str) -> bool:
     return True
 
 
-def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
+def _send_batch(confirmed: ConfirmedTasks, rows: Sequence[StagedTask]) -> Attempts:
     attempts: Attempts = {}
     read: dict[StagedTask, Message] = {}
     held: dict[StagedTask, HeldMessage] = {}
@@ -177,7 +184,7 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
         try:
             message = read_message(row)
             if isinstance(message, UnbuiltMessage):
-                message = build_and_save_message(alias, row, message)
+                message = build_and_save_message(confirmed.alias, row, message)
         except Exception as error:  # noqa: BLE001 - a deployment may bring the task, or the key to decrypt it
             attempts[row] = error
         else:
@@ -191,18 +198,19 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
             attempts |= {row: try_to_send(message, {}) for row, message in messages.items()}
         else:
             attempts.update(zip(messages, send_within(BATCH_SECONDS, [*messages.values()]), strict=False))
-    _record(alias, attempts, read)
-    return attempts | _send_held(alias, held)
+    _note(confirmed, attempts, read)
+    confirmed.record()  # The held tasks may take long.
+    return attempts | _send_held(confirmed, held)
 
 
-def _send_held(alias: str, messages: dict[StagedTask, HeldMessage]) -> Attempts:
+def _send_held(confirmed: ConfirmedTasks, messages: dict[StagedTask, HeldMessage]) -> Attempts:
     """Send one at a time, so that a crash leaves only one in doubt."""
     attempts: Attempts = {}
     unreachable = set()
     deadline = time.monotonic() + BATCH_SECONDS
     for row, message in messages.items():
         if message.broker not in unreachable:
-            attempts[row] = send_once(alias, row, message, BATCH_SECONDS)
+            attempts[row] = send_once(confirmed, row, message, BATCH_SECONDS)
             if isinstance(attempts[row], BrokerUnreachable):
                 unreachable.add(message.broker)
         if time.monotonic() > deadline:
@@ -210,19 +218,12 @@ def _send_held(alias: str, messages: dict[StagedTask, HeldMessage]) -> Attempts:
     return attempts
 
 
-def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message]) -> None:
-    """Delete the rows that were sent, and keep those that failed. With ``resend_after``, a row waits for its worker."""
-    if confirmed := [row for row, error in attempts.items() if error is None]:
-        hit_failpoint("after_sent")
-        staged_tasks.delete(alias, [row for row in confirmed if not messages[row].resending])
-    for row in confirmed:
-        resending = messages[row].resending
-        if resending:
-            unreported = sent_tasks.select_unreported(alias, row)
-            sent_tasks.expect(unreported, countdown=resending.countdown, pause=resending.first_pause)
+def _note(confirmed: ConfirmedTasks, attempts: Attempts, messages: dict[StagedTask, Message]) -> None:
     for row, error in attempts.items():
-        if error is not None:
-            _keep(alias, row, error)
+        if error is None:
+            confirmed.add(row, messages[row].resending)
+        else:
+            _keep(confirmed.alias, row, error)
 
 
 def _keep(alias: str, row: StagedTask, error: Exception) -> None:

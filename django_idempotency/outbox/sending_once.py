@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from threading import Lock
 
 from django.db import connections
@@ -19,6 +20,7 @@ from ..models import StagedTask
 from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
+from .confirmed_tasks import ConfirmedTasks
 from .errors import BrokerUnreachable, MayBeSent, describe_failure
 from .queues import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, Producers
 from .threads import send_within, try_to_send
@@ -26,11 +28,12 @@ from .threads import send_within, try_to_send
 logger = logging.getLogger("django_idempotency")
 
 
-def send_once(alias: str, row: StagedTask, held: HeldMessage, seconds: float) -> Exception | None:
-    """Send the message of a row, and record the outcome. Return None if nothing is left to do.
+def send_once(confirmed: ConfirmedTasks, row: StagedTask, held: HeldMessage, seconds: float) -> Exception | None:
+    """Send the message of a row, and add it to ``confirmed`` or record the failure. Return None unless it has failed.
 
     :param seconds: how long to wait for the connection, and then for the confirmation.
     """
+    alias = confirmed.alias
     if row.kind == CELERY_TAKEN and not held.may_repeat:
         _give_up(alias, row, held)
         return MayBeSent()
@@ -39,7 +42,7 @@ def send_once(alias: str, row: StagedTask, held: HeldMessage, seconds: float) ->
     if error is not None:
         _keep(alias, row, error)
         return error
-    if not staged_tasks.change_kind(alias, row, row.kind, CELERY_TAKEN):
+    if not confirmed.take_next(row):
         return None  # Another sender was faster.
     try:
         require_replicated(connections[alias])  # After a failover, the row would look unsent.
@@ -47,21 +50,32 @@ def send_once(alias: str, row: StagedTask, held: HeldMessage, seconds: float) ->
         _record(alias, row, held, unreplicated)
         return unreplicated
     hit_failpoint("before_sent")
-    return _send_and_record(held, seconds, lambda outcome: _record(alias, row, held, outcome), BrokerUnreachable())
+    outcomes = _send_in_thread(held, seconds, if_late=partial(_record, alias, row, held))
+    if not outcomes:
+        return BrokerUnreachable()
+    [error] = outcomes
+    if error is None:
+        confirmed.add(row)
+    else:
+        _record(alias, row, held, error)
+    return error
 
 
 def send_unstored(held: HeldMessage, seconds: float) -> Exception | None:
     """Send a message that has no row. After any other error than ``MayBeSent``, the broker does not have it."""
     [error] = send_within(seconds, [Message(held.connect, held.broker)])
-    return error or _send_and_record(held, seconds, lambda _: None, MayBeSent())
+    if error is not None:
+        return error
+    outcomes = _send_in_thread(held, seconds, if_late=lambda _: None)
+    return outcomes[0] if outcomes else MayBeSent()
 
 
-def _send_and_record(
-    held: HeldMessage, seconds: float, record: Callable[[Exception | None], None], if_late: Exception
-) -> Exception | None:
-    """Send in another thread, and record the outcome. After ``seconds``, return ``if_late`` and let that thread record.
+def _send_in_thread(
+    held: HeldMessage, seconds: float, if_late: Callable[[Exception | None], None]
+) -> list[Exception | None]:
+    """Return a list with the outcome. After ``seconds``, return an empty one, and let the thread call ``if_late``.
 
-    Each thread tries to acquire ``first`` when it is done sending or waiting. The one that comes second records.
+    Each thread tries to acquire ``first`` when it is done sending or waiting. The second one gets the outcome.
     """
     outcomes: list[Exception | None] = []
     first = Lock()
@@ -69,13 +83,10 @@ def _send_and_record(
     def send(producers: Producers) -> None:
         outcomes.append(try_to_send(Message(held.send, held.broker), producers))
         if not first.acquire(blocking=False):
-            record(outcomes[0])
+            if_late(outcomes[0])
 
     send_within(seconds, [Message(send, held.broker)])
-    if first.acquire(blocking=False):
-        return if_late
-    record(outcomes[0])
-    return outcomes[0]
+    return [] if first.acquire(blocking=False) else outcomes
 
 
 def _record(alias: str, row: StagedTask, held: HeldMessage, error: Exception | None) -> None:

@@ -6,12 +6,15 @@ lost, and a sweep sends a *copy* of it. Meanwhile ``due_at`` is ``NEVER``, so th
 
 from __future__ import annotations
 
-from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from collections import defaultdict
+from datetime import datetime, timedelta
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 from django.db import transaction
-from django.db.models import F, QuerySet, Value
+from django.db.models import Case, F, Q, QuerySet, Value, When
 from django.db.models.functions import Greatest
 
 from ..models import StagedTask
@@ -20,6 +23,8 @@ from ..storage.base import NEVER, as_kept
 from ..storage.dialects import Later, Now
 
 if TYPE_CHECKING:
+    from .queues.base import Resending
+
     Tasks = QuerySet[StagedTask]
 
 _LEFT_TO_SWEEPER = 60.0
@@ -32,18 +37,29 @@ def select(alias: str, staged_id: UUID) -> Tasks:
     return StagedTask.objects.using(alias).filter(pk=staged_id)
 
 
-def select_unreported(alias: str, row: StagedTask) -> Tasks:
-    """Select a row unless a worker has reported on it since it was read. A worker may be faster than the sender."""
-    as_read: dict[str, Any] = {"expected_at": row.expected_at, "failures": row.failures}
-    return select(alias, row.pk).filter(**as_read)
+def select_unreported(alias: str, *rows: StagedTask) -> Tasks:
+    """Select rows unless a worker has reported on them since they were read. A worker may be faster than the sender."""
+    ids: dict[tuple[datetime | None, int], list[UUID]] = defaultdict(list)
+    for row in rows:
+        ids[row.expected_at, row.failures].append(row.pk)
+    as_read = (Q(pk__in=alike, expected_at=at, failures=failures) for (at, failures), alike in ids.items())
+    return StagedTask.objects.using(alias).filter(reduce(or_, as_read))
 
 
-def expect(rows: Tasks, *, countdown: float, pause: float) -> int:
+def expect_first_messages(alias: str, sent: dict[StagedTask, Resending]) -> None:
+    """Do what ``expect`` does for the rows of a sender, with one statement for each ``resend_after``."""
+    for pause in {each.first_pause for each in sent.values()}:
+        rows = [row for row in sent if sent[row].first_pause == pause]
+        delayed = (When(pk=row.pk, then=sent[row].countdown) for row in rows if sent[row].countdown)
+        expect(select_unreported(alias, *rows), countdown=Case(*delayed, default=0.0), pause=pause)
+
+
+def expect(rows: Tasks, *, countdown: float | Case, pause: float) -> int:
     """Note that a message is on its way. It counts as lost ``pause`` seconds after its countdown."""
     return rows.update(
         due_at=_never_due(),
-        expected_at=Later(Now(), Value(countdown)),
-        resend_at=Later(Now(), Value(countdown + pause)),
+        expected_at=Later(Now(), countdown),
+        resend_at=Later(Now(), countdown + pause),
         last_error="",
     )
 

@@ -16,6 +16,7 @@ from django.db import connections, transaction
 from django.db.models import Count, F, Min, Q, QuerySet, Value
 from django.db.models.expressions import RawSQL
 
+from ..internals.django.querysets import delete_without_signals
 from ..models import StagedTask
 from ..storage import store_for
 from ..storage.ages import span
@@ -35,6 +36,13 @@ _FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
 # The ORM cannot return an expression from an INSERT.
 _ADD = "INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error) VALUES"
 _ROW = "(%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')"
+
+# Nor can it delete and update in one statement.
+_DELETE_AND_CHANGE_KIND = """
+WITH sent AS (DELETE FROM idempotency_staged_task WHERE id = ANY(%s))
+UPDATE idempotency_staged_task SET kind = %s, due_at = statement_timestamp() + make_interval(secs => %s)
+WHERE id = %s AND kind = %s
+"""
 
 
 def add(alias: str, *rows: StagedTask) -> None:
@@ -110,8 +118,19 @@ def save_message(alias: str, row: StagedTask) -> None:
     _select(alias, [row]).update(kind=row.kind, message=row.message)
 
 
-def change_kind(alias: str, row: StagedTask, old: str, new: str) -> bool:
-    """Change the kind of a row, and hide it from sweepers for a while. Return whether it had the ``old`` one."""
+def change_kind(alias: str, row: StagedTask, old: str, new: str, *, deleting: Sequence[StagedTask] = ()) -> bool:
+    """Change the kind of a row, and hide it from sweepers for a while. Return whether it had the ``old`` one.
+
+    :param deleting: other rows, which are deleted first, or in the same statement.
+    """
+    connection = connections[alias]
+    if deleting and connection.vendor == "postgresql" and not is_flat(alias):
+        with connection.cursor() as cursor:
+            cursor.execute(
+                _DELETE_AND_CHANGE_KIND, [[each.pk for each in deleting], new, _LEFT_TO_SWEEPER, row.pk, old]
+            )
+            return bool(cursor.rowcount)
+    delete(alias, deleting)
     return bool(_select(alias, [row]).filter(kind=old).update(kind=new, due_at=_in(_LEFT_TO_SWEEPER)))
 
 
@@ -123,13 +142,16 @@ def postpone(alias: str, row: StagedTask, reason: str) -> None:
 
 
 def delete(alias: str, rows: Sequence[StagedTask]) -> None:
-    if connections[alias].vendor != "mysql" or len(rows) <= 1:
-        _select(alias, rows).delete()
+    if not rows:
         return
-    # For several ids, MariaDB and MySQL may read the whole table, and wait for each request that is staging a task.
+    if connections[alias].vendor != "mysql" or len(rows) == 1:
+        delete_without_signals(_select(alias, rows))
+        return
+    # For several ids, MariaDB and MySQL may read the whole table, even with FORCE INDEX, and wait for each request that
+    # is staging a task.
     with transaction.atomic(using=alias):
         for row in rows:
-            _select(alias, [row]).delete()
+            delete_without_signals(_select(alias, [row]))
 
 
 def _select(alias: str, rows: Sequence[StagedTask]) -> QuerySet[StagedTask]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import uuid4
 
-from django.db import connections, transaction
+from django.db import connections
 from django.db.transaction import TransactionManagementError
 
 from ..claims.claim import current_claim, find_current_claim
@@ -17,8 +17,9 @@ from ..models import StagedTask
 from ..storage.packets import require_room_in_packet
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
+from .commit_hooks import TaskHook, find_sender
 from .queues import pack
-from .sending import Patience, send_committed
+from .sending import send_committed
 from .stored_messages import encode_message
 
 
@@ -36,9 +37,7 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     require_room_in_packet(connections[alias], message, f"The task {name}")
     row = StagedTask(id=staged_id, kind=kind, name=name, message=message)
     staged_tasks.add(alias, row)
-    hooks = (hook for _, hook, _ in db.hooks_of(connections[alias]) if isinstance(hook, _Hook))
-    patience = next((hook.patience for hook in hooks), None) or Patience()
-    transaction.on_commit(_Hook(alias, row, patience), using=alias)
+    _StagedTaskHook(find_sender(connections[alias]), row).register(connections[alias])
     return str(staged_id)
 
 
@@ -61,18 +60,14 @@ def _choose_database() -> str:
     return claim.store.alias
 
 
-@dataclass
-class _Hook:
-    """Each task has its own, so that Django drops it with a savepoint that is rolled back."""
-
-    alias: str
+@dataclass(eq=False)
+class _StagedTaskHook(TaskHook):
     row: StagedTask
-    patience: Patience
 
-    def __call__(self) -> None:
+    def _send(self) -> None:
         hit_failpoint("before_hooks")
         outer = current_claim.set(None)  # An eager task must not run under the key of its sender.
         try:
-            send_committed(self.alias, self.row, self.patience)
+            send_committed(self.sender, self.row)
         finally:
             current_claim.reset(outer)

@@ -26,8 +26,7 @@ from django_idempotency import functions
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations.definitions import registry
-from django_idempotency.outbox import staging
-from django_idempotency.outbox.sending import Patience
+from django_idempotency.outbox import sending
 from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
 from tests.support.payments.card_payments import CardPayer
@@ -113,7 +112,7 @@ def test_the_mailing_reaches_each_reader_once(worker, monkeypatch, mailoutbox, d
     addresses = [f"{name}@example.com" for name in ("ada", "bob", "eve")]
     for address in addresses:
         django_user_model.objects.create(username=address, email=address)
-    monkeypatch.setattr(staging, "Patience", lambda: Patience(60))  # for a busy machine
+    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)  # for a busy machine
     shared_task = partial(worker.app.task, shared=False)
     names = {"shared_task": shared_task, "once": functions.once, "IdempotentTask": IdempotentTask}
     recipe = run_recipe("workers.md", "def send_newsletter", Reader=django_user_model, **names)

@@ -57,7 +57,7 @@ def notify(text):
 @pytest.fixture
 def celery_shop(rf, monkeypatch):
     monkeypatch.setattr(sending, "_FOREGROUND_SECONDS", 60)  # A busy machine would leave tasks to a thread.
-    monkeypatch.setattr("django_idempotency.outbox.held_tasks.Patience", lambda: sending.Patience(60))
+    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)
     name = str(uuid4())  # All apps of a process share the memory.
     with Celery(name, broker=f"memory://{name}/", backend="cache+memory://", set_as_current=False, fixups=[]) as app:
         app.conf.task_default_queue = name

@@ -18,6 +18,7 @@ from django_idempotency import IdempotencyMode, failpoints
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import sending
+from django_idempotency.outbox.confirmed_tasks import ConfirmedTasks
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.outbox.sending_once import send_once
 from django_idempotency.outbox.stored_messages import read_message
@@ -131,7 +132,7 @@ def test_of_two_senders_that_have_read_a_row_only_one_sends(shop):
     failpoints.arm("after_sent:raise")
     with pytest.raises(failpoints.FailpointReached):
         send_due("default")
-    sending.send_committed("default", late, sending.Patience(60), read_message(late))
+    sending.send_committed(sending.Sender("default"), late, read_message(late))
     assert shop.sent == ["a"]
 
 
@@ -184,7 +185,7 @@ def test_a_confirmation_that_comes_after_the_response_leaves_nothing_in_doubt(sh
     row, may_send = StagedTask.objects.get(), Event()
     message = read_message(row)
     slow = replace(message, connect=lambda _: None, send=lambda producers: may_send.wait() and message.send(producers))
-    error = send_once("default", row, slow, 0.5)
+    error = send_once(ConfirmedTasks("default"), row, slow, 0.5)
     may_send.set()
     assert error is not None
     eventually(lambda: not StagedTask.objects.exists(), "the sending thread deletes the row")

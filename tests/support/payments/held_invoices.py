@@ -7,7 +7,7 @@ from django.http import HttpResponse
 from django.test import RequestFactory
 
 from django_idempotency.http import idempotent_view
-from django_idempotency.outbox import held_tasks, sending
+from django_idempotency.outbox import sending
 from example_project.payments.models import Transfer
 
 from . import invoice_tasks, invoices
@@ -33,7 +33,7 @@ def total(numbers):
 
 def post(order, act):
     # A busy machine may need more than a second to connect.
-    held_tasks.Patience, sending._FOREGROUND_SECONDS = lambda: sending.Patience(5), 60
+    sending._PATIENCE_SECONDS, sending._FOREGROUND_SECONDS = 5, 60
 
     @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
     def view(request):
