@@ -67,9 +67,25 @@ class Step:
     def with_answer(self, result: Any, *, declined: bool) -> Step:
         return replace(self, done=True, declined=declined, result=result)
 
+    def as_document(self) -> dict[str, Any]:
+        encoded = encode(self.result, f"the result of {self.name!r}")
+        document = vars(self) | {"kind": self.kind.value, "result": encoded.document, "types": encoded.types}
+        for name in _ONLY_IF_SET:
+            if not document[name]:
+                del document[name]
+        return document
 
-_SINCE_FORMAT_4 = ("system", "not_executed", "patches")
-"""Stored only if they are set. Workers of format 3 then refuse just the records that they would misunderstand."""
+    @classmethod
+    def from_document(cls, document: Mapping[str, Any]) -> Step:
+        fields = dict(document)
+        fields["kind"] = StepKind(fields["kind"])
+        fields["result"] = decode(Encoded(sorted_by_name(fields["result"]), fields.pop("types", [])))
+        fields["patches"] = tuple(fields.get("patches", ()))
+        return cls(**fields)
+
+
+_ONLY_IF_SET = ("system", "not_executed", "patches")
+"""The fields that most documents of steps lack."""
 
 
 @dataclass(frozen=True)
@@ -82,6 +98,7 @@ class Progress:
     :param terms: what a sweeper cannot learn from the operation's code, such as the view's retention or the tenant.
     :param locale: the language and the time zone of the first run. Records up to format 6 lack it.
     :param given_up: why calls were given up. It is only for people, so a worker may ignore it.
+    :param encoded_parameters: ``parameters`` as they are stored, if that is known. They never change, and may be large.
     """
 
     operation: str
@@ -90,6 +107,7 @@ class Progress:
     terms: Mapping[str, Any] = field(default_factory=dict)
     locale: Mapping[str, str | None] = field(default_factory=dict)
     given_up: tuple[str, ...] = ()
+    encoded_parameters: Encoded | None = field(default=None, repr=False, compare=False)
 
     @property
     def recovery_point(self) -> str | None:
@@ -172,53 +190,35 @@ class Progress:
                 steps.append(step)
         return replace(self, steps=tuple(steps))
 
-    # Only the next three methods and given_up_in know how parameters and results are stored.
+    def differs_only_from(self, position: int, earlier: Progress) -> bool:
+        """Return whether this has a step at ``position``, and all before it is as in ``earlier`` of the same record."""
+        has_same_steps = self.steps[:position] == earlier.steps[:position]
+        return position < len(self.steps) and has_same_steps and self.given_up == earlier.given_up
 
-    def parameters_document(self) -> Any:
-        """Return an object as in format 2, or a list if there is more than the parameters."""
-        encoded = encode(self.parameters, "parameters")
-        if not (encoded.types or self.terms or self.locale or self.given_up):
-            return encoded.document
-        head = {"parameters": encoded.document, "types": encoded.types, "terms": self.terms}
-        if self.locale:
-            head["locale"] = self.locale
+    def parameters_document(self) -> list[dict[str, Any]]:
+        """Return all but the steps. It is in a list, which tells it from the bare parameters of earlier formats."""
+        encoded = self.encoded_parameters or encode(self.parameters, "parameters")
+        head = {"parameters": encoded.document, "types": encoded.types, "terms": self.terms, "locale": self.locale}
         if self.given_up:
             head["given_up"] = self.given_up
         return [head]
 
-    def steps_document(self) -> list[dict[str, Any]]:
-        # A worker of format 2 cannot read a step with "types", so it runs nothing, not even a resolver.
-        is_extended = isinstance(self.parameters_document(), list)
-        documents = []
-        for step in self.steps:
-            encoded = encode(step.result, f"the result of {step.name!r}")
-            document = vars(step).copy()
-            for name in _SINCE_FORMAT_4:
-                if not document[name]:
-                    del document[name]
-            document["kind"] = step.kind.value
-            document["result"] = encoded.document
-            if encoded.types or is_extended:
-                document["types"] = encoded.types
-            documents.append(document)
-        return documents
-
     @classmethod
     def from_documents(cls, operation: str, parameters: Any, steps: list[dict[str, Any]]) -> Progress:
-        def read_value(document: Any, types: list[Any] | None) -> Any:
-            return decode(Encoded(sorted_by_name(document), types or []))
-
-        def read_step(kind: str, result: Any, types: list[Any] | None = None, **others: Any) -> Step:
-            others["patches"] = tuple(others.get("patches", ()))
-            return Step(kind=StepKind(kind), result=read_value(result, types), **others)
-
         if isinstance(parameters, list):
             (head,) = parameters
         else:
             head = {"parameters": parameters, "types": [], "terms": {}}
-        restored = tuple(read_step(**step) for step in steps)
-        values = read_value(head["parameters"], head["types"])
-        return cls(operation, values, restored, head["terms"], head.get("locale", {}), given_up_in(parameters))
+        encoded = Encoded(sorted_by_name(head["parameters"]), head["types"])
+        return cls(
+            operation,
+            parameters=decode(encoded),
+            steps=tuple(map(Step.from_document, steps)),
+            terms=head["terms"],
+            locale=head.get("locale", {}),
+            given_up=given_up_in(parameters),
+            encoded_parameters=encoded,
+        )
 
 
 def given_up_in(parameters: Any) -> tuple[str, ...]:
@@ -237,7 +237,7 @@ def was_never_executed(step: Mapping[str, Any]) -> bool:
 
 
 def outline_of(step: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the document of a step without its result. It has "types", so that a worker of format 2 refuses it."""
+    """Return the document of a step without its result."""
     result = None
     if has_answered(step) and not step["done"]:
         result = RESULT_NOT_STORABLE

@@ -18,6 +18,7 @@ from ..core.wording import in_words, number_of, spell_duration
 from ..storage import store_for
 from ..storage.ages import claims_by_id, unfinished_keys
 from ..storage.base import skip_unreadable
+from ..storage.contents import read_outlines
 from ..storage.dialects import Now
 from .definitions import CallOptions, Definition
 from .discovery import load_operations
@@ -111,7 +112,7 @@ def _find_time_left(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
     definition = load_operations().get(claim.operation)
     if definition is None or claim.steps is None:
         return None
-    call = Progress.from_documents(claim.operation, {}, claim.steps).open_call
+    call = Progress.from_documents(claim.operation, {}, read_outlines(claim.steps)).open_call
     if call is None or call.started_at is None:
         return None
     options = definition.options_of(call)

@@ -41,6 +41,7 @@ from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage import backlog
+from ..storage.contents import ProgressColumns, write_progress
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
@@ -100,6 +101,9 @@ class PhasedClaim(Claim):
 
     progress: Progress | None = None
     """The committed steps of the operation. None before its first phase or call."""
+
+    _stored: ProgressColumns | None = None
+    """What the record has, if the next write may append to it. See ``_note_committed``."""
 
     doubt: LoggableError | None = None
     """Why the outcome of the last call is unknown, if it is."""
@@ -240,9 +244,9 @@ class PhasedClaim(Claim):
         hit_failpoint("before_phase", name)
         with self._transaction(f"the phase {name!r}", lambda record: record.progress and record.progress.step(name)):
             progress = run()
-            self._write(progress)
+            written = self._write(progress)
             hit_failpoint("before_phase_commit", name)
-        self.progress, self._unconfirmed = progress, None
+        self._note_committed(written)
         self._other_databases.warn_if_written(self.row.scope)
         hit_failpoint("after_phase", name)
         return progress
@@ -401,7 +405,7 @@ class PhasedClaim(Claim):
         logger.info("%s goes on with the answer that has come from outside.", self.row.id)
         self.stop_renewal()
         self.row = replace(self.row, owner_token=record.owner_token)
-        self.progress = record.progress
+        self.progress, self._stored = record.progress, None
         self.doubt = self.ended = None
         self.start_renewal()
         return record.progress.step(call.name)
@@ -413,13 +417,20 @@ class PhasedClaim(Claim):
 
     def record(self, progress: Progress) -> Progress:
         """Commit ``progress``, and return it."""
-        self._write(progress)
-        self.progress, self._unconfirmed = progress, None
+        self._note_committed(self._write(progress))
         if progress.awaited_call is None:
             self.doubt = None
         return progress
 
-    def _write(self, progress: Progress) -> None:
+    def _note_committed(self, written: ProgressColumns) -> None:
+        # A failover may take the record back to an earlier write, and an append checks only that it has the last step.
+        # That proves the rest only if this attempt has added that step, and has changed nothing before it since.
+        has_added_step = len(written.steps) > len(self.progress.steps if self.progress else ())
+        if has_added_step or written.kept is not None:
+            self._stored = written
+        self.progress, self._unconfirmed = written.progress, None
+
+    def _write(self, progress: Progress) -> ProgressColumns:
         """Write the progress to the record, in the open transaction if there is one.
 
         :raises LeaseLost: another attempt owns the key now, or the database has lost a phase. An open transaction must
@@ -427,8 +438,9 @@ class PhasedClaim(Claim):
         """
         connection = connections[self.store.alias]
         driver = connection.connection
+        columns = self._encode(progress)
         # The connection may have broken during a long call, and the answer of the other system must not be lost.
-        advanced = repeat_if_broken(connection, lambda: self._advance(progress, self.row.lease, self._stale_after))
+        advanced = repeat_if_broken(connection, lambda: self._advance(columns, self.row.lease, self._stale_after))
         self._has_lost_connection |= _was_replaced(driver, connection)
         if not advanced:
             logger.warning(
@@ -440,17 +452,27 @@ class PhasedClaim(Claim):
             raise LeaseLost
         if self._renewal is not None:
             self._renewal.restart_cap()
+        return columns
 
-    def _advance(self, progress: Progress, lease: float, stale_after: float) -> bool:
-        return self.store.advance(
+    def _encode(self, progress: Progress) -> ProgressColumns:
+        columns = write_progress(self.row.id, progress, self.store.alias, self._stored)
+        self._stored = None  # Until this write is known to have committed, the record may have either.
+        return columns
+
+    def _advance(self, columns: ProgressColumns, lease: float, stale_after: float) -> bool:
+        is_advanced = self.store.advance(
             self.row.id,
             self.row.owner_token,
-            progress,
+            columns,
             lease=lease,
             stale_after=stale_after,
             durable=self._is_durable,
             least_steps=self.least_steps,
         )
+        if is_advanced or columns.kept is None:
+            return is_advanced
+        # The database may only have lost calls, which a write of all steps records again.
+        return self._advance(replace(columns, kept=None), lease, stale_after)
 
     def record_lost_phases(self, error: Exception) -> None:
         """If a write was refused because the database has lost phases, record them and the calls that followed.
@@ -591,7 +613,7 @@ class PhasedClaim(Claim):
             return
         stale_after = 0.0 if isinstance(self.doubt, UnexecutedCall) else self._stale_after
         with suppress(DatabaseFailure):  # The lease then ends by itself.
-            self._advance(self.progress, lease=seconds, stale_after=stale_after)
+            self._advance(self._encode(self.progress), lease=seconds, stale_after=stale_after)
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
         """Return ``NeedsReview`` if our idle timeout has ended a phase and too many attempts were made already."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any
 
 from django.core.exceptions import BadRequest
@@ -12,7 +12,6 @@ from django.db import connections
 from ..core.contexts import contextmanager
 from ..core.errors import MalformedBody
 from ..core.nesting import is_too_deep
-from ..core.values.codec import encode
 from ..core.values.documents import BeyondLimit, NotStorable
 from ..storage.packets import require_room_in_packet
 
@@ -46,9 +45,11 @@ def refuse_beyond_limit() -> Iterator[None]:
         raise RefusedValue(str(error), error.excess) from None
 
 
-def require_room_for_results(parameters: Mapping[str, Any], alias: str) -> None:
-    """:raises BeyondLimit: the operation could make a call, and then be unable to record its answer."""
-    document = encode(parameters, "parameters").document
+def require_room_for_results(document: dict[str, Any], alias: str) -> None:
+    """Check the encoded parameters.
+
+    :raises BeyondLimit: the operation could make a call, and then be unable to record its answer.
+    """
     for name, value in document.items():
         if isinstance(value, dict | list) and is_too_deep([json.dumps(value).encode()], DEEPEST_PARAMETER):
             raise BeyondLimit(f"parameters.{name[:40]}", f"is nested more than {DEEPEST_PARAMETER} deep")

@@ -13,7 +13,7 @@ from ..core.contexts import contextmanager
 from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.function_signatures import find_misfit
 from ..core.progress import Progress, StepKind
-from ..core.values.codec import as_stored
+from ..core.values.codec import encode, read_back
 from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
 from .claim import PhasedClaim
@@ -96,11 +96,12 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
         # Only here: an operation that has begun must finish, whatever its parameters are called.
         check_field = None if current().ENCRYPTION_KEYS else partial(refuse_secret, definition.name)
         with refuse_beyond_limit():
-            stored = as_stored(dict(parameters), "parameters", check_field=check_field)
-            require_room_for_results(stored, claim.store.alias)
+            encoded = encode(dict(parameters), "parameters", check_field=check_field)
+            stored = read_back(encoded, "parameters", partial(encode, path="parameters"))
+            require_room_for_results(encoded.document, claim.store.alias)
         terms = note_terms(claim.policy, current().resolve(definition.policy))
         terms |= note_schemas() | note_reservation(claim.row.id)
-        return Progress(definition.name, stored, terms=terms, locale=note_locale())
+        return Progress(definition.name, stored, terms=terms, locale=note_locale(), encoded_parameters=encoded)
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
     return progress

@@ -29,6 +29,7 @@ from ..operations.definitions import Happened
 from ..operations.discovery import definition_of, load_operations
 from ..operations.hooks import around_run
 from ..storage import Store, store_for
+from ..storage.contents import write_progress
 from ..transactions.state import mark_beginning, require_commit
 from .outside_answers import record_answer
 from .settling import SweepOutcome, SweptClaim, build_claim, report_record, sweep_claim
@@ -193,7 +194,8 @@ def _take_answer_back(store: Store, before: Record, answered: Record, swept: Swe
         if not is_owner or now is None or before.progress is None or now.progress != answered.progress:
             transaction.set_rollback(True, using=store.alias)
             return False
-        store.advance(before.id, before.owner_token, before.progress, lease=0.0, stale_after=0.0, durable=False)
+        columns = write_progress(before.id, before.progress, store.alias)
+        store.advance(before.id, before.owner_token, columns, lease=0.0, stale_after=0.0, durable=False)
         # Again, because a change of the progress clears the reason.
         return store.hold(before.id, before.owner_token, Reason(text, Cause.CODE_ERROR), sweep_after=None)
 

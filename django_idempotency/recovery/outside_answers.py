@@ -21,6 +21,7 @@ from ..operations.claim import token_after_answer
 from ..operations.definitions import Happened, RecordWithCall
 from ..storage import Store, store_for
 from ..storage.backlog import find_by_open_call
+from ..storage.contents import write_progress
 from ..transactions.state import find_last_commit
 from .settling import sweep_claim
 
@@ -117,10 +118,11 @@ def record_answer(store: Store, record: Record, key: str, outcome: Happened) -> 
         return None
     result = as_stored(outcome.result, f"the answer to the call {call.name!r}")
     progress = record.progress.with_step(call.with_answer(result, declined=outcome.declined))
+    columns = write_progress(record.id, progress, store.alias)
     lease = max(record.lease_left or 0.0, current().LEASE.total_seconds())
     # durable=True would impose our limits on the caller's transaction. The operation's next step is durable, and
     # since it comes later in the database's write-ahead log, it makes this write durable too.
-    if not store.advance(record.id, record.owner_token, progress, lease=lease, stale_after=0.0, durable=False):
+    if not store.advance(record.id, record.owner_token, columns, lease=lease, stale_after=0.0, durable=False):
         return None
     return replace(record, progress=progress, held_reason=None, needs_review=False)
 

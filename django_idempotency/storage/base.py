@@ -19,7 +19,7 @@ from ..core.errors import StoreUnavailable
 from ..core.fingerprint import KEYED_SCHEMES
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
 from ..internals.django.db_savepoints import SentSavepoint
-from .contents import read_progress, read_response
+from .contents import ProgressColumns, read_progress, read_response
 from .encryption import CannotDecrypt, MissingSecret, require_key
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ class Store(Protocol):
         self,
         id: UUID,
         owner_token: UUID,
-        progress: Progress,
+        columns: ProgressColumns,
         *,
         lease: float,
         stale_after: float,
@@ -160,6 +160,7 @@ class Store(Protocol):
         The claim becomes stale ``stale_after`` the end of its lease. If it was held, the reason stays until the
         operation reaches its next recovery point.
 
+        :param columns: a write that appends is refused too if the record lacks the step after the kept ones.
         :param least_steps: as for ``seal``.
         """
         ...

@@ -4,17 +4,23 @@ A response is always encrypted. Parameters and steps, the *progress*, are encryp
 SECRET_KEY may be replaced without a fallback, and a payment that was charged must still finish. Each value is bound to
 its ``place``, a string with the record's id, so that it cannot be decrypted after being copied to another row.
 
-An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker that knows only storage
-format 2 fails to read such a record, and so refuses the request.
+An encrypted JSON column begins with ``[{"encrypted": base64}``, as no plain one can.
+
+The parameters and each step are a *part* of the progress, and are stored on their own, so that a write can append a
+step. A part is *wrapped* if it is encrypted, or nested too deeply for MariaDB: its JSON is then in a member "encrypted"
+or "text". Beside that member, a step has a plain outline, for SQL queries and for operators. A worker of format 7 fails
+to read a wrapped part, and so refuses the record.
 """
 
 from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from django.db import connections
 from django.db.models import Case, Expression, When
 from django.db.models.functions import Length
 
@@ -31,7 +37,7 @@ def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | N
     """Return the columns ``response_headers`` and ``response_body``."""
     place = f"{id} {response.status:d}"
     body = None if response.body is None else encrypt(response.body, bound_to=f"{place} body")
-    return _encrypt_json(response.headers, f"{place} headers"), body
+    return [_encrypt_json(json.dumps(response.headers), f"{place} headers")], body
 
 
 def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview | None) -> RecordedResponse:
@@ -39,7 +45,7 @@ def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview 
     body = None if body is None else bytes(body)
     if _is_encrypted(headers):  # Only the headers show it, because a plain body may consist of any bytes.
         place = f"{id} {status:d}"
-        headers = _decrypt_json(headers, f"{place} headers")
+        headers = _decrypt_json(headers[0], f"{place} headers")
         body = None if body is None else decrypt(body, bound_to=f"{place} body", may_be_plain=False)
     return RecordedResponse(status, tuple((name, value) for name, value in headers), body)
 
@@ -53,24 +59,60 @@ def measure_body() -> Expression:
 _DEEPEST_IN_MARIADB = 31
 """Its JSON columns refuse more levels. MySQL takes 100, which is too few for a result inside a step."""
 
+_WRAPPERS = ("encrypted", "text")
 
-def write_progress(id: UUID, progress: Progress, vendor: str = "postgresql") -> tuple[Any, Any]:
-    """Return the columns ``parameters`` and ``steps``.
+_IN_PARTS = {"format": 8}
+"""Follows wrapped parameters. Without it, they were written up to format 7, and contain the steps too."""
 
-    With encryption, ``parameters`` holds both as one value, so that no step can be changed or removed. ``steps`` then
-    holds a plain outline of each step, for SQL queries and for operators. Progress that is nested too deeply for a JSON
-    column of MariaDB is stored in the same way, but as ``[{"text": JSON}]``.
+APPENDED_STEPS = "jsonb_path_query_array(steps, %s::jsonpath) || %s::jsonb"
+"""PostgreSQL's SQL for the column ``steps`` after a write that appends. ``ProgressColumns`` gives its arguments."""
+
+
+@dataclass(frozen=True, repr=False)
+class ProgressColumns:
+    """The JSON of the column ``parameters``, and of each item of the column ``steps``.
+
+    :param kept: if set, the record has these parameters and so many of these steps already, and one step more. A write
+        may then *append*: it puts the other steps behind the kept ones, so that a repeated write changes nothing.
+    :param length_before: the characters that the column ``steps`` has before such a write, where it is a text.
     """
+
+    progress: Progress
+    parameters: str
+    steps: tuple[str, ...]
+    kept: int | None = None
+    length_before: int = 0
+
+    def join_steps(self, start: int = 0) -> str:
+        return f"[{', '.join(self.steps[start:])}]"
+
+    def as_fields(self) -> dict[str, Any]:
+        """Return the values for the fields of the model."""
+        return {"parameters": json.loads(self.parameters), "steps": json.loads(self.join_steps())}
+
+    def list_appended_arguments(self, kept: int) -> tuple[str, str]:
+        return f"$[0 to {kept - 1}]", self.join_steps(kept)
+
+
+def write_progress(id: UUID, progress: Progress, alias: str, stored: ProgressColumns | None = None) -> ProgressColumns:
+    """:param stored: what the record has now. All but its last step is used again, unless it has changed."""
     from ..core.progress import outline_of
 
-    parameters, steps = progress.parameters_document(), progress.steps_document()
-    if current().ENCRYPTION_KEYS:
-        whole = _encrypt_json([parameters, steps], f"{id} progress {progress.operation}")
-    elif vendor == "mysql" and any(map(_is_too_deep_for_mariadb, (parameters, steps))):
-        whole = [{"text": json.dumps([parameters, steps])}]
-    else:
-        return parameters, steps
-    return whole, [outline_of(step) for step in steps]
+    def write_step(position: int) -> str:
+        document = progress.steps[position].as_document()
+        text = json.dumps(document)
+        wrapped = _wrap(text, _name_part(id, progress.operation, position + 1, len(progress.steps)), alias)
+        return text if wrapped is None else json.dumps(outline_of(document) | wrapped)
+
+    if stored is not None:
+        kept = len(stored.steps) - 1
+        if progress.differs_only_from(kept, stored.progress):
+            steps = (*stored.steps[:kept], *map(write_step, range(kept, len(progress.steps))))
+            return ProgressColumns(progress, stored.parameters, steps, kept, length_before=len(stored.join_steps()))
+    parameters = json.dumps(progress.parameters_document())
+    if wrapped := _wrap(parameters, _name_part(id, progress.operation, 0, len(progress.steps)), alias):
+        parameters = json.dumps([wrapped, _IN_PARTS])
+    return ProgressColumns(progress, parameters, tuple(map(write_step, range(len(progress.steps)))))
 
 
 def read_progress(id: UUID, operation: str, parameters: Any, steps: Any) -> tuple[Any, Any]:
@@ -78,15 +120,39 @@ def read_progress(id: UUID, operation: str, parameters: Any, steps: Any) -> tupl
 
     :raises CannotDecrypt: their key is missing, or they are damaged.
     """
-    if _is_encrypted(parameters):
-        parameters, steps = _decrypt_json(parameters, f"{id} progress {operation}")
-    elif isinstance(parameters, list) and "text" in parameters[0]:
-        parameters, steps = json.loads(parameters[0]["text"])
-    return parameters, steps
+    match parameters:
+        case [{"encrypted": _} as whole]:  # up to format 7
+            parameters, steps = _decrypt_json(whole, f"{id} progress {operation}")
+            return parameters, steps
+        case [{"encrypted": _} as wrapped, _]:
+            documents = []
+            for number, part in enumerate([wrapped, *steps]):
+                documents.append(_decrypt_json(part, _name_part(id, operation, number, len(steps))))
+            return documents[0], documents[1:]
+        case [{"text": text}, _]:
+            parameters = json.loads(text)
+    return parameters, [json.loads(step["text"]) if "text" in step else step for step in steps]
 
 
-def _is_too_deep_for_mariadb(document: Any) -> bool:
-    return is_too_deep([json.dumps(document).encode()], _DEEPEST_IN_MARIADB)
+def read_outlines(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the documents of the steps without their results. This needs no key, and no class of the project."""
+    from ..core.progress import outline_of
+
+    return [{name: value for name, value in outline_of(step).items() if name not in _WRAPPERS} for step in steps]
+
+
+def _name_part(id: UUID, operation: str, number: int, last: int) -> str:
+    """Return the place of a part. It says which is the last, so that no step can be moved or removed unnoticed."""
+    return f"{id} {'last' if number == last else 'inner'} part {number} of {operation}"
+
+
+def _wrap(text: str, place: str, alias: str) -> dict[str, str] | None:
+    if current().ENCRYPTION_KEYS:
+        return _encrypt_json(text, place)
+    # The column adds one level to a step.
+    if connections[alias].vendor == "mysql" and is_too_deep([text.encode()], _DEEPEST_IN_MARIADB - 1):
+        return {"text": text}
+    return None
 
 
 def _is_encrypted(column: Any) -> bool:
@@ -96,9 +162,9 @@ def _is_encrypted(column: Any) -> bool:
     return False
 
 
-def _encrypt_json(document: Any, place: str) -> Any:
-    return [{"encrypted": b64encode(encrypt(json.dumps(document).encode(), bound_to=place)).decode()}]
+def _encrypt_json(text: str, place: str) -> dict[str, str]:
+    return {"encrypted": b64encode(encrypt(text.encode(), bound_to=place)).decode()}
 
 
-def _decrypt_json(column: Any, place: str) -> Any:
-    return json.loads(decrypt(b64decode(column[0]["encrypted"]), bound_to=place, may_be_plain=False))
+def _decrypt_json(wrapped: dict[str, Any], place: str) -> Any:
+    return json.loads(decrypt(b64decode(wrapped.get("encrypted", "")), bound_to=place, may_be_plain=False))

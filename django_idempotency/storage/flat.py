@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from django.db import OperationalError, connections, models, transaction
+from django.db.models.expressions import RawSQL
 
 from ..core.contexts import contextmanager
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
@@ -22,6 +23,7 @@ from ..models import IdempotencyKey
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 from .base import Lease
+from .contents import APPENDED_STEPS, ProgressColumns
 from .portable import PortableStore
 from .postgres import PostgresStore
 from .standbys import primaries
@@ -108,6 +110,10 @@ class FlatStore(PortableStore):
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
+
+    def _append(self, columns: ProgressColumns, kept: int) -> tuple[models.Q, models.Expression]:
+        appended = RawSQL(APPENDED_STEPS, columns.list_appended_arguments(kept))  # noqa: S611 - no user input
+        return models.Q(**{f"steps__{kept}__isnull": False}), appended
 
     def _take(self, id: UUID, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
         return self._unless_taken(0, partial(super()._take, id, keys, owner_token, lease), False)

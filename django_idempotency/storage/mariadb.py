@@ -12,7 +12,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
@@ -27,12 +27,10 @@ from ..transactions import sqlstates
 from ..transactions.errors import find_first_failure, sqlstate
 from ..transactions.state import execute_unwrapped
 from .base import Lease
+from .contents import ProgressColumns
 from .dialects import DIALECTS, Now
 from .galera import catch_up, is_node
 from .portable import PortableStore
-
-if TYPE_CHECKING:
-    from ..core.progress import Progress
 
 logger = logging.getLogger("django_idempotency")
 
@@ -166,7 +164,7 @@ class MariaDBStore(PortableStore):
         self,
         id: UUID,
         owner_token: UUID,
-        progress: Progress,
+        columns: ProgressColumns,
         *,
         lease: float,
         stale_after: float,
@@ -177,7 +175,7 @@ class MariaDBStore(PortableStore):
             return super().advance(
                 id,
                 owner_token,
-                progress,
+                columns,
                 lease=lease,
                 stale_after=stale_after,
                 durable=durable,

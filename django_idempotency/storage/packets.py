@@ -14,7 +14,7 @@ _REST_OF_STATEMENT = 8 * 1024
 
 
 def require_room_in_packet(connection: Any, value: Any, what: str, *, share: float = 1.0) -> None:
-    """:raises BeyondLimit: ``value``, bytes or JSON, needs more than the fraction ``share`` of a packet."""
+    """:raises BeyondLimit: ``value``, bytes, JSON or its text, needs more than the fraction ``share`` of a packet."""
     if connection.vendor != "mysql":
         return
     size = _measure_literal(value)
@@ -31,5 +31,5 @@ def require_room_in_packet(connection: Any, value: Any, what: str, *, share: flo
 def _measure_literal(value: Any) -> int:
     if isinstance(value, bytes):
         return 2 * len(value)  # A driver may escape each of them.
-    text = json.dumps(value)
+    text = value if isinstance(value, str) else json.dumps(value)
     return len(text) + sum(map(text.count, "\\\"'"))  # It escapes these.

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from uuid import UUID
 
 from django.db import IntegrityError, connections, models, transaction
 from django.db.models import Case, Q, When
-from django.db.models.functions import Coalesce, Least
+from django.db.models.expressions import RawSQL
+from django.db.models.functions import Coalesce, Concat, Least, Length, Substr
+from django.db.models.lookups import Exact
 
 from ..core.errors import without_arguments
 from ..core.states import (
@@ -33,12 +35,9 @@ from ..internals.django.querysets import delete_without_signals, read_uncached
 from ..models import IdempotencyKey
 from .ages import NOT_SEALED
 from .base import COLUMNS, NEVER, Lease, as_kept, record_from
-from .contents import write_progress, write_response
+from .contents import ProgressColumns, write_response
 from .packets import require_room_in_packet
 from .schema import refuse_format_1
-
-if TYPE_CHECKING:
-    from ..core.progress import Progress
 
 
 class PortableStore:
@@ -186,32 +185,47 @@ class PortableStore:
         self,
         id: UUID,
         owner_token: UUID,
-        progress: Progress,
+        columns: ProgressColumns,
         *,
         lease: float,
         stale_after: float,
         durable: bool,
         least_steps: int = 0,
     ) -> bool:
-        connection = connections[self.alias]
-        parameters, steps = write_progress(id, progress, connection.vendor)
-        require_room_in_packet(connection, [parameters, steps], "the record of the operation")
+        progress, steps = columns.progress, columns.join_steps()
+        # Also if this write appends: a resumed run must be able to send all of it.
+        require_room_in_packet(connections[self.alias], columns.parameters + steps, "the record of the operation")
+        owned = self._owned(id, owner_token, least_steps)
+        if columns.kept is None:
+            contents = {"parameters": _as_written(columns.parameters), "steps": _as_written(steps)}
+        else:
+            has_kept_steps, appended = self._append(columns, columns.kept)
+            owned, contents = owned.filter(has_kept_steps), {"steps": appended}
         # A claim stays held until the operation gets beyond its recovery point. A Case without a match gives NULL.
         stands_still = Q(recovery_point=progress.recovery_point)
         with self._durably(lease) if durable else nullcontext():
-            advanced = self._owned(id, owner_token, least_steps).update(
+            advanced = owned.update(
                 # Before the recovery point: MariaDB assigns from left to right, and would compare the new one.
                 held_reason=Case(When(stands_still, then="held_reason")),
                 held_at=Case(When(stands_still, then="held_at")),
                 operation=progress.operation,
-                parameters=parameters,
-                steps=steps,
+                **contents,
                 recovery_point=progress.recovery_point,
                 sweep_after=None,
                 stale_after=stale_after,
                 lease_expires_at=self._now() + timedelta(seconds=lease),
             )
         return advanced == 1
+
+    def _append(self, columns: ProgressColumns, kept: int) -> tuple[Q, models.Expression]:
+        """Return the condition of a write that appends, and its value for ``steps``.
+
+        The column is cut as a text, because the JSON functions of MySQL would round the numbers in it.
+        """
+        rest = columns.join_steps(kept).removeprefix("[")
+        beginning = Substr("steps", 1, len(columns.join_steps()) - len(rest))
+        appended = Concat(beginning, models.Value(rest), output_field=models.TextField())
+        return Q(Exact(Length("steps"), columns.length_before)), appended
 
     def hold(
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False
@@ -310,6 +324,11 @@ def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]
     # A separate function keeps the body out of the local variables of seal(), which an error report would show.
     headers, body = write_response(id, response)
     return {"response_status": response.status, "response_headers": list(headers), "response_body": body}
+
+
+def _as_written(text: str) -> models.Expression:
+    """Return the value for a JSON column that Django does not encode again."""
+    return RawSQL("%s", [text])
 
 
 def _one_more(column: str) -> Least:

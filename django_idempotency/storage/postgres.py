@@ -15,7 +15,7 @@ import json
 import math
 import string
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
@@ -39,17 +39,18 @@ from ..internals.django.db_savepoints import SentSavepoint
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate, transient_cause
 from .base import NEVER, Lease, as_kept, record_from
-from .contents import write_progress, write_response
+from .contents import APPENDED_STEPS, ProgressColumns, write_response
 from .round_trips import Arguments, Extras, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
-
-if TYPE_CHECKING:
-    from ..core.progress import Progress
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
 _HAND_OVER = "UPDATE idempotency_key_in_flight SET owner_token = %s WHERE id = %s AND owner_token = %s"
 _ADVANCE = "SELECT idempotency_advance_v1(%s, %s, %s, %s::jsonb, %s::jsonb, %s, %s, %s, %s, %s)"
+_APPEND = f"""
+SELECT bool_or(idempotency_advance_v1(%s, %s, %s, parameters, {APPENDED_STEPS}, %s, %s, %s, %s, %s))
+FROM idempotency_key_in_flight WHERE id = %s
+"""  # noqa: S608 - no user input
 _HOLD = """
 UPDATE idempotency_key_in_flight SET
     held_reason = %s,
@@ -256,31 +257,32 @@ class PostgresStore:
         self,
         id: UUID,
         owner_token: UUID,
-        progress: Progress,
+        columns: ProgressColumns,
         *,
         lease: float,
         stale_after: float,
         durable: bool,
         least_steps: int = 0,
     ) -> bool:
-        arguments = (
-            id,
-            owner_token,
-            progress.operation,
-            *map(json.dumps, write_progress(id, progress)),
-            progress.recovery_point,
-            lease,
-            stale_after,
-            durable,
-            least_steps,
-        )
         connection = connections[self.alias]
-        if not connection.get_autocommit():
-            return bool(self._value(_ADVANCE, arguments))
+        is_autocommit = connection.get_autocommit()  # This also connects.
+        owner = (id, owner_token, columns.progress.operation)
+        terms = (columns.progress.recovery_point, lease, stale_after, durable)
+        kept = columns.kept
+        arguments: tuple[Any, ...]
+        # _APPEND may scan the small table. Under SERIALIZABLE, it would then conflict with every other operation.
+        if kept is not None and _reads_committed.get(connection.connection, True):
+            statement = _APPEND
+            arguments = (*owner, *columns.list_appended_arguments(kept), *terms, max(least_steps, kept + 1), id)
+        else:
+            statement = _ADVANCE
+            arguments = (*owner, columns.parameters, columns.join_steps(), *terms, least_steps)
+        if not is_autocommit:
+            return bool(self._value(statement, arguments))
         # Here the server chooses the isolation level, and not OPTIONS. Under REPEATABLE READ, a renewal at this moment
         # looks like a take-over, so only a second refusal counts.
         with connection.cursor() as cursor:
-            return any(_executed(cursor, _ADVANCE, arguments) and cursor.fetchone()[0] for _ in range(2))
+            return any(_executed(cursor, statement, arguments) and cursor.fetchone()[0] for _ in range(2))
 
     def hold(
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False

@@ -94,10 +94,8 @@ def let_time_pass(alias: str, duration: timedelta) -> None:
         record = store_for(alias).find(record_id)
         if record is None or record.progress is None:
             continue
-        parameters, steps = write_progress(
-            record.id, _backdate_steps(record.progress, duration), connections[alias].vendor
-        )
-        claims.filter(pk=record.id).update(parameters=parameters, steps=steps)
+        columns = write_progress(record.id, _backdate_steps(record.progress, duration), alias)
+        claims.filter(pk=record.id).update(**columns.as_fields())
 
 
 def _backdate_steps(progress: Progress, duration: timedelta) -> Progress:

@@ -53,12 +53,12 @@ def test_a_new_step_comes_last_and_a_known_one_stays_in_its_place():
 @pytest.mark.parametrize("steps", [(), (RESERVED,), (RESERVED, STARTED), (RESERVED, ANSWERED, VOIDED)])
 def test_it_is_the_same_after_being_stored(steps):
     before = progress(*steps)
-    read = json.loads(json.dumps(before.steps_document()))
+    read = json.loads(json.dumps([step.as_document() for step in steps]))
     assert Progress.from_documents(before.operation, before.parameters, read) == before
 
 
 def test_members_are_read_in_the_order_of_their_names_whatever_the_database_made_of_it():
-    read = Progress.from_documents("x", {"z": 1, "a": {"c": 1, "b": 2}}, progress(RESERVED).steps_document())
+    read = Progress.from_documents("x", {"z": 1, "a": {"c": 1, "b": 2}}, [RESERVED.as_document()])
     assert json.dumps(read.parameters) == '{"a": {"b": 2, "c": 1}, "z": 1}'
     assert json.dumps(read.steps[0].result) == '{"a": [{"c": 2, "d": 1}], "b": 1}'
 

@@ -71,11 +71,11 @@ def _send_to_review(key: str, processor: ProcessorControl) -> None:
     found: Any = store_for("default").find(record.pk)
     call = found.progress.open_call
     aged = found.progress.with_step(replace(call, started_at=call.started_at - LONG_AGO.total_seconds()))
-    parameters, steps = write_progress(record.pk, aged)  # They are encrypted.
+    columns = write_progress(record.pk, aged, "default")  # They are encrypted.
     times = {
         name: getattr(record, name) - LONG_AGO for name in ("claimed_at", "lease_expires_at", "held_at", "sweep_after")
     }
-    IdempotencyKey.objects.filter(key=key).update(parameters=parameters, steps=steps, **times)
+    IdempotencyKey.objects.filter(key=key).update(**columns.as_fields(), **times)
     processor.plan(Planned(Fault.DOWN, "look_up"))
     # The sweeper would log an error, which is expected here.
     logging.getLogger("django_idempotency").setLevel(logging.CRITICAL)

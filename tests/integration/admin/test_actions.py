@@ -21,6 +21,7 @@ from django.utils import timezone
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, RecordedResponse, Sealing
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import decisions
+from django_idempotency.storage.contents import write_progress
 from tests.support.databases.keys import CREATED, Keys, new_claim
 from tests.support.databases.records import stored_response
 from tests.support.payments.outside import held, lapse, takes_keys, takes_no_keys
@@ -321,7 +322,8 @@ class TestRefused:
         """The owner token is the same. What was decided was decided about less."""
         key = held()
         store = Keys("default").store
-        store.advance(key.pk, key.owner_token, store.find(key.pk).progress, lease=0.0, stale_after=0.0, durable=False)
+        columns = write_progress(key.pk, store.find(key.pk).progress, store.alias)
+        store.advance(key.pk, key.owner_token, columns, lease=0.0, stale_after=0.0, durable=False)
         for slug in SLUGS:
             assert "since you looked at it" in told(decide(person, key, slug)), slug
         assert now(key).state == "in_flight"

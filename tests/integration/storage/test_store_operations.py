@@ -154,7 +154,7 @@ def test_what_an_operation_stores_is_read_back_to_the_byte(keys, value):
     claim = keys.own(new_claim())
     before = Progress("x", {"it": document}, (replace(RESERVED, result=document),))
     with keys.atomic():
-        assert keys.store.advance(claim.id, claim.owner_token, before, lease=9.0, stale_after=9.0, durable=False)
+        assert keys.advance(claim, before, lease=9.0, stale_after=9.0, durable=False)
         after = keys.store.find(claim.id).progress
     assert after == before
     assert json.dumps(after.parameters) == json.dumps(before.parameters)

@@ -38,11 +38,12 @@ def deployment(release, folder):
 
 @pytest.fixture(params=["default settings", "encryption keys"])
 def sides(request, deployment):
+    is_encrypted = request.param == "encryption keys"
     with ExitStack() as stack:
         for worker in deployment.values():
-            stack.enter_context(worker.encrypting(request.param == "encryption keys"))
+            stack.enter_context(worker.encrypting(is_encrypted))
         old, new = deployment["old"], deployment["new"]
-        yield SimpleNamespace(old=old, new=new, workers=deployment, key=uuid4().hex)
+        yield SimpleNamespace(old=old, new=new, workers=deployment, key=uuid4().hex, is_encrypted=is_encrypted)
 
 
 def replay_of(answer):
@@ -132,10 +133,24 @@ FINISHES = [("old", "new", "retry"), ("old", "new", "sweep"), ("new", "old", "sw
 each_finish = pytest.mark.parametrize(("first", "finisher", "how"), FINISHES)
 
 
+def assert_old_sweeper_refuses(sides, case):
+    """It cannot read steps that are encrypted one by one. It must neither release the key nor begin anew."""
+    before = sides.new.ask("effects_of", key=sides.key), sides.new.ask("progress_of", key=sides.key)
+    sides.old.ask("sweep")
+    assert "another version" in sides.new.ask("reason_of", key=sides.key)
+    sides.old.ask("age_claims")
+    assert sides.old.ask("post", **case)["status"] == 503
+    assert (sides.new.ask("effects_of", key=sides.key), sides.new.ask("progress_of", key=sides.key)) == before
+    sides.new.ask("end_pauses")
+
+
 def finish(sides, case, first, finisher, how):
-    """Let the other side finish an operation that has died in its capture, and return its response."""
+    """Let the other side finish an operation that has died in its capture, if it can. Return the response."""
     if first == "new":
         assert sides.old.ask("post", **case)["status"] == 503
+    if first == "new" and sides.is_encrypted:
+        assert_old_sweeper_refuses(sides, case)
+        finisher = "new"
     if how == "retry":
         assert sides.workers[finisher].ask("post", **case)["status"] == 201
     else:

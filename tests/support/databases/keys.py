@@ -14,6 +14,7 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimAnswer, ClaimRow, IdempotencyMode, RecordedResponse, Sealing, Verdict
 from django_idempotency.storage import Store, store_for
+from django_idempotency.storage.contents import write_progress
 
 CREATED = RecordedResponse(201, (("Content-Type", "application/json"), ("Location", "/charges/7")), b'{"id": 7}')
 BEGUN = Progress("payout", {})
@@ -126,7 +127,7 @@ class Keys:
         return self.store.advance(
             claim.id,
             owner_token,
-            progress,
+            write_progress(claim.id, progress, self.store.alias),
             lease=lease,
             stale_after=stale_after,
             durable=durable,

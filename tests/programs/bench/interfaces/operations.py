@@ -6,6 +6,7 @@ import json
 import random
 from collections.abc import Callable
 from functools import partial
+from timeit import timeit
 from typing import Any
 from uuid import uuid4
 
@@ -56,6 +57,11 @@ def _replay(calls: int, lines: list[dict[str, Any]]) -> Callable[[], object]:
     return replay
 
 
+def _elapsed(work: Callable[[], object]) -> Probe:
+    """Return a probe of the milliseconds by the clock, which include the work of the server."""
+    return lambda: timeit(work, number=1) * 1000
+
+
 def _sent(work: Callable[[], object]) -> Probe:
     """Return a probe of the kilobytes of text and bytes among the arguments of all statements."""
 
@@ -103,6 +109,7 @@ def list_rows() -> list[Row]:
     parameters = "3 calls with parameters of 9 kB"
     rows = [
         Row(calls, ten, partial(_with_calls, _fresh, processor_time)),
+        Row(f"{calls}, by the clock", ten, partial(_with_calls, _fresh, _elapsed)),
         Row(f"{calls}, replay", ten, partial(_with_calls, _replay, processor_time)),
         Row(f"{calls}, sent", ten, partial(_with_calls, _fresh, _sent), unit="kB"),
         Row(parameters, "json.dumps", partial(_with_parameters, _fresh)),

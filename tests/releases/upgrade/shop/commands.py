@@ -202,6 +202,18 @@ def age_claims():
     return IdempotencyKey.objects.filter(sealed_at=None).update(**earlier)
 
 
+def end_pauses():
+    IdempotencyKey.objects.filter(sealed_at=None).update(sweep_after=None)
+
+
+def progress_of(key):
+    return IdempotencyKey.objects.values("parameters", "steps").get(key=key)
+
+
+def reason_of(key):
+    return IdempotencyKey.objects.get(key=key).held_reason
+
+
 def in_flight():
     return list(IdempotencyKey.objects.filter(sealed_at=None).values_list("key", flat=True))
 
