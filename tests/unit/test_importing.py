@@ -36,7 +36,7 @@ import sys, threading
 from importlib import import_module
 from django.conf import settings
 
-for name in ['conf', 'retention', 'failpoints', 'signals', 'core.request_outcomes', 'storage',
+for name in ['conf', 'storage.retention', 'failpoints', 'signals', 'core.request_outcomes', 'storage',
              'transactions.state', 'storage.schema', 'apps']:
     import_module(f'django_idempotency.{name}')
     assert not settings.configured, f'{name} reads the settings'
@@ -44,7 +44,7 @@ for name in ['conf', 'retention', 'failpoints', 'signals', 'core.request_outcome
 
 settings.configure(
     INSTALLED_APPS=['django_idempotency'],
-    DATABASES={'default': {'ENGINE': 'django.db.backends.postgresql', 'HOST': '192.0.2.1', 'NAME': 'nowhere'}},
+    DATABASES={'default': {'ENGINE': 'django.db.backends.postgresql', 'HOST': '127.0.0.1', 'NAME': 'nowhere'}},
 )
 import django
 django.setup()
