@@ -76,7 +76,7 @@ def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
         return data
     if not is_marked or len(data) < _HEAD.size:
         raise CannotDecrypt(_DAMAGED)
-    head, ciphertext = data[: _HEAD.size], data[_HEAD.size :]
+    head, ciphertext = data[: _HEAD.size], memoryview(data)[_HEAD.size :]  # A body may be too large to copy.
     _, key_id, salt, nonce = _HEAD.unpack(head)
     from cryptography.exceptions import InvalidTag
 

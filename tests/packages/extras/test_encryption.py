@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import tracemalloc
 from decimal import Decimal
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -242,3 +243,14 @@ def test_replays_do_not_derive_the_cipher_of_their_record_again(shop, monkeypatc
     monkeypatch.setattr(conf.current().first_key, "derive_cipher_key", derive)
     assert [shop.post().content for _ in range(2)] == [SECRET.encode()] * 2
     assert (len(shop.runs), derive.call_count) == (1, 0)
+
+
+def test_decrypting_a_large_value_makes_no_copy_of_its_ciphertext():
+    plain = bytes(1_000_000)
+    stored = encryption.encrypt(plain, bound_to="here")
+    tracemalloc.start()
+    try:
+        assert encryption.decrypt(stored, bound_to="here") == plain
+        assert tracemalloc.get_traced_memory()[1] < 1.5 * len(plain)
+    finally:
+        tracemalloc.stop()
