@@ -64,6 +64,8 @@ ONLY_ON_MARIADB = {
 @pytest.mark.django_db(transaction=True)
 def test_input_beyond_a_limit_is_refused_with_little_memory_and_time(tmp_path):
     database = {name: connection.settings_dict[name] for name in ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT")}
+    if connection.vendor == "mysql":
+        database["OPTIONS"] = connection.settings_dict["OPTIONS"]  # They may name the server's socket.
     if connection.vendor == "sqlite":
         database["NAME"] = str(tmp_path / "capped.sqlite3")
     run = subprocess.run(

@@ -51,7 +51,7 @@ def person():
 
 def some(keys, scope, number):
     """Sealed records, of which four fill a page: too large for more, too small to lie elsewhere, and of no pattern."""
-    answers = RecordedResponse(201, CREATED.headers, os.urandom(1700))
+    answers = RecordedResponse(201, CREATED.headers, os.urandom(1500))
     return [keys.sealed(new_claim(scope=scope), answers) for _ in range(number)]
 
 
@@ -142,7 +142,7 @@ def test_a_sealed_record_is_found_in_whatever_part_of_the_table_it_lies(keys, pe
         out, failure = command("show", claim.key)
         assert failure is None
         assert out.startswith(f"{keys.alias}: {claim.id} sealed\n")
-        assert "response     201, 1700 bytes as stored" in out
+        assert "response     201, 1500 bytes as stored" in out
         assert "kept         for 59 min" in out
     claim = keys.expired(new_claim())
     assert as_json("show", claim.key)[0]["databases"][0]["records"][0]["now"] == "expired"
@@ -463,5 +463,5 @@ def test_one_that_is_interrupted_can_go_on(keys, person, monkeypatch):
         command("forget", "--scope", person)
     monkeypatch.setattr(forgetting, "forget", forget)
     left = [claim for claim in claims if response_of(keys, claim).body]
-    assert len(left) == 12 - sum(done) < 12
+    assert 0 < len(left) == 12 - sum(done) < 12
     assert as_json("forget", "--scope", person)[0]["databases"][0]["forgotten"] == len(left)
