@@ -1,7 +1,7 @@
 """Each task has its own hook of ``on_commit``, so that Django drops it with a savepoint that is rolled back.
 
 The task is also sent in its own hook, and so keeps its place among the hooks of the project. But of several in a row,
-only the last records what was sent.
+only the last records what was sent, unless a crash could make a task run twice.
 """
 
 from __future__ import annotations

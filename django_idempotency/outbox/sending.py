@@ -82,7 +82,7 @@ def send_committed(sender: Sender, row: StagedTask, held: HeldMessage | None = N
         if isinstance(message, Message) and (message.broker is None or connections[alias].in_atomic_block):
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
-            _note(sender.confirmed, {row: error}, {row: message})
+            _note_own(sender, row, message, error)
         else:
             _send_to_broker(sender, row, message)
     except Exception as failure:  # noqa: BLE001
@@ -106,8 +106,14 @@ def _send_to_broker(sender: Sender, row: StagedTask, message: Message | HeldMess
     if isinstance(error, BrokerUnreachable):
         _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
     if isinstance(message, Message):
-        _note(sender.confirmed, {row: error}, {row: message})
+        _note_own(sender, row, message, error)
     sender.seconds_spent += time.monotonic() - began
+
+
+def _note_own(sender: Sender, row: StagedTask, message: Message, error: Exception | None) -> None:
+    _note(sender.confirmed, {row: error}, {row: message})
+    if not message.is_harmless_twice:  # A crash among the following tasks must not repeat this one.
+        sender.confirmed.record()
 
 
 def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message | None:

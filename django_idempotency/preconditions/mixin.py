@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from copy import copy
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
@@ -200,13 +201,12 @@ class PreconditionMixin(_Base):
         get_queryset = self.get_queryset
         alias = write_alias(self) if has_queryset(self) else None
         with replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
-            # The transaction of the change must begin with the lock: an earlier snapshot would hide what other writers
-            # commit meanwhile, and SQLite waits for them only if a transaction begins with a write.
-            try:
+            # The view may rely on a transaction here, as for select_for_update(). But that of the change must begin
+            # with the lock: an earlier snapshot would hide what other writers commit meanwhile, and SQLite waits for
+            # them only if a transaction begins with a write.
+            is_in_transaction = transaction.get_connection(alias).in_atomic_block
+            with nullcontext() if is_in_transaction else transaction.atomic(using=alias):
                 instance = self.get_object()
-            except transaction.TransactionManagementError:  # The queryset uses select_for_update().
-                with transaction.atomic(using=alias):
-                    instance = self.get_object()
             alias = alias or router.db_for_write(type(instance), instance=instance)
             with transaction.atomic(using=alias):
                 return self._run_handler(handle, self._lock_and_check(instance, alias), alias)

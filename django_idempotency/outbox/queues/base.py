@@ -46,6 +46,11 @@ class Message:
     """Whether the code that has committed gets the error of the task."""
     resending: Resending | None = None
 
+    @property
+    def is_harmless_twice(self) -> bool:
+        """Whether a second message would find the record of the first one's run."""
+        return self.resending is not None and self.resending.longest_wait > 0
+
 
 @dataclass(frozen=True)
 class HeldMessage:

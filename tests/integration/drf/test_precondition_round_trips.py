@@ -35,7 +35,7 @@ def make_order(make_model, kind):
 @on_postgres
 @pytest.mark.parametrize("detect_changes", [True, False])
 @pytest.mark.parametrize("kind", ["plain", "AutoInc", "Integer", "Trigger"])
-def test_a_patch_takes_at_most_six_more_round_trips_than_without_the_mixin(
+def test_a_patch_takes_six_more_round_trips_than_without_the_mixin_or_eight_without_a_key(
     make_model, serve_model, kind, detect_changes
 ):
     def count_round_trips(send):
@@ -47,8 +47,17 @@ def test_a_patch_takes_at_most_six_more_round_trips_than_without_the_mixin(
 
     model = type(make_order(make_model, kind))
     with_mixin = count_round_trips(serve_model(model, detect_changes=detect_changes))
-    without = count_round_trips(serve_model(model, has_preconditions=False))
-    assert 0 < with_mixin - without <= 6
+    send = serve_model(model, has_preconditions=False)
+    without = count_round_trips(send)
+    has_key = hasattr(send("get", 1).renderer_context["view"], "get_idempotency_policy")
+    assert 0 < with_mixin - without <= (6 if has_key else 8)
+
+
+def test_each_load_of_the_object_is_in_a_transaction(model, serve_model):
+    """A view may take a lock or set its tenant there, for the transaction of its handler."""
+    seen = []
+    send = serve_model(model, check_object_permissions=lambda *_: seen.append(connection.in_atomic_block))
+    assert (send("patch", 1, if_match='"1"').status_code, seen) == (200, [True, True])
 
 
 def test_the_queryset_may_lock_its_rows(model, serve_model):

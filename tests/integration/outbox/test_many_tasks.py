@@ -77,29 +77,29 @@ def before_publishing(shop, monkeypatch, act):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="reads the trace of libpq")
-@pytest.mark.parametrize("start", [hold, stage_plain, stage_resent, alternate])
-def test_each_further_task_takes_one_round_trip(shop, start):
+@pytest.mark.parametrize(("start", "further"), [(hold, 9), (stage_resent, 9), (stage_plain, 18), (alternate, 15)])
+def test_each_further_task_takes_one_round_trip_or_two_if_a_crash_could_repeat_it(shop, start, further):
     def count_round_trips(number):
         with Wire(connection) as wire:
             post(shop, start, range(number))
         return len(wire.round_trips)
 
     post(shop, start, [0])  # The first claim of a connection may take another way.
-    assert count_round_trips(12) - count_round_trips(3) == 9
+    assert count_round_trips(12) - count_round_trips(3) == further
     assert shop.sent == [0, *range(12), *range(3)]
     assert not StagedTask.objects.filter(expected_at=None).exists()
 
 
 @pytest.mark.parametrize("start", [stage_plain, stage_resent])
 @pytest.mark.parametrize("in_blocks", [False, True])
-def test_without_a_key_each_further_staged_task_takes_one_statement(shop, start, in_blocks):
+def test_without_a_key_each_further_staged_task_takes_as_few_statements(shop, start, in_blocks):
     @transaction.atomic
     def stage_many(number):
         for argument in range(number):
             with transaction.atomic(savepoint=in_blocks):
                 start(shop, argument)
 
-    each = 2 if connection.vendor == "mysql" and start is stage_plain else 1  # There, each row is deleted by itself.
+    each = 2 if start is stage_plain else 1
     assert count_statements(lambda: stage_many(12)) - count_statements(lambda: stage_many(3)) == 9 * each
     assert not StagedTask.objects.filter(expected_at=None).exists()
 
@@ -250,6 +250,17 @@ def test_a_held_task_that_a_sweeper_takes_meanwhile_is_not_sent_with_the_others(
     before_publishing(shop, monkeypatch, take_the_rest)
     post(shop, hold, range(3))
     assert (shop.sent, StagedTask.objects.count()) == ([0], 2)
+
+
+def test_the_row_of_a_staged_plain_task_is_gone_before_the_next_task_is_sent(shop, monkeypatch):
+    """A sweeper would repeat each row that a crash leaves."""
+    rows = []
+    send_within = sending.send_within
+    monkeypatch.setattr(
+        sending, "send_within", lambda *args: (rows.append(StagedTask.objects.count()), send_within(*args))[1]
+    )
+    post(shop, stage_plain, range(3))
+    assert rows == [3, 2, 1]
 
 
 @pytest.mark.parametrize("start", [hold, alternate])
