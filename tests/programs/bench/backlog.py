@@ -1,6 +1,21 @@
 """What a swept key and answer_call cost beside a large backlog, and what its indexes cost other requests.
 
 It also runs on MySQL and MariaDB, if DATABASE_URL names one.
+
+An outage of a card processor leaves a backlog of unfinished payments, which a sweep finishes later. This benchmark asks
+whether each payment takes longer in a large backlog. One database has 1,000 payments whose call has timed out, and
+another has 240,000. One process works on each database, and the two processes take turns. The card processor answers at
+once. In the tables, a "key" stands for the record of one payment.
+
+- *The start of a sweep* is the only part that reads all unfinished records, so only its time grows with the backlog.
+- *A swept key* is the time to finish one payment. The other payments in the backlog are either postponed to a later
+  attempt (*paused*), or *due*, which means that the sweep may take them too.
+- ``answer_call`` passes an answer from outside, such as a webhook's, to the payment that waits for it, which it finds
+  by its derived key. With an *unknown key*, no payment matches.
+
+The benchmark leaves out one case on MariaDB. Right after thousands of paused records were deleted, MariaDB still counts
+them when it plans a query. A sweep that looks for a few paused records of one system may then read the index entries of
+all that system's paused records, including those that need review. The sweep finds the same records, but more slowly.
 """
 
 import argparse
@@ -81,7 +96,9 @@ def report(options):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.backlog", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.backlog", description=(__doc__ or "").splitlines()[0]
+    )
     parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys in the large backlog")
     parser.add_argument("--rounds", type=int, default=40, help="rounds in which each variant has one turn")
     parser.add_argument("--rows", nargs="+", choices=("requests", "backlog"), default=("backlog",))

@@ -1,6 +1,11 @@
 """How often a payment is made behind each package, if its worker is killed or its requests race.
 
 python -m tests.programs.bench.failures    # It waits for the packages' leases to expire, and needs no quiet machine.
+
+``ATOMIC_REQUESTS`` helps a package that writes its record inside the view, on Django's connection, because record and
+payment then commit together. It does not help a middleware, which runs outside that transaction, nor idemkit, which
+writes on its own connections, and whose documentation says that a lost record can repeat an effect. drf-idempotencykey
+accepts a stuck key again after an hour, and a retry then runs the view again.
 """
 
 from __future__ import annotations
@@ -106,6 +111,8 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
             for name in VIEWS
         ),
     )
+    if options.write:  # The manual shows only the worst outcomes.
+        return
     for head, outcomes in (("worker killed", plain), ("killed, with `ATOMIC_REQUESTS`", atomic)):
         yield ""
         rows = ((name, *(outcomes[name, point].text for point in KILL_POINTS)) for name in VIEWS)

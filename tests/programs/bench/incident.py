@@ -1,4 +1,10 @@
-"""How long status, a scrape and the pages of the admin take beside many unfinished keys, on PostgreSQL."""
+"""How long status, a scrape and the pages of the admin take beside many unfinished keys, on PostgreSQL.
+
+It times what a person uses during an outage: the command ``status``, a scrape by Prometheus, and the pages of the
+admin. Monitoring reads all unfinished records, and PostgreSQL can spread that work over several cores. The column *s*
+therefore has the elapsed seconds, and *processor time* has the CPU time of Django and the database together. The
+processor time comes from a separate run without PostgreSQL's parallel workers.
+"""
 
 import argparse
 import logging
@@ -118,7 +124,9 @@ def report(options):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.incident", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.incident", description=(__doc__ or "").splitlines()[0]
+    )
     parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, of which the median counts")
     run(parser, report, durable=False, settings="example_project.settings", within=example_database)

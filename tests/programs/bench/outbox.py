@@ -1,4 +1,12 @@
-"""How fast a sweep drains a backlog of staged tasks, in turns with plain confirmed publishing."""
+"""How fast a sweep drains a backlog of staged tasks, in turns with plain confirmed publishing.
+
+A sweep sends a backlog of staged tasks to the broker. For comparison, *plain* publishes the same task directly with
+Celery, on one connection, and waits for each confirmation. The tasks are small, and do not use the option
+``resend_after``. No worker reads them.
+
+The last three columns show the memory of the process in MiB: before the sweep, at its highest during the first tenth of
+the backlog, and at its highest during the whole sweep.
+"""
 
 import argparse
 import resource
@@ -81,7 +89,9 @@ def report(options):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.outbox", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.outbox", description=(__doc__ or "").splitlines()[0]
+    )
     for flag in ("--redis", "--rabbitmq"):
         parser.add_argument(flag, type=int, default=100_000, help="tasks in the backlog")
     run(parser, report)

@@ -1,7 +1,10 @@
 """What it takes to remove a day of records, and what claims feel of it: by dropping its partition, and by DELETE.
 
 python -m tests.programs.bench.pruning                         # a few minutes, 4 GB of disk, quiet machine wanted
-python -m tests.programs.bench.pruning --write
+
+Pruning removes expired records. The package does so by dropping a whole partition. The benchmark removes one day of
+records in that way, and another day by ``DELETE``. The table shows how many seconds each way takes, and how much it
+slows the claims that run at the same time. In the row *nothing else*, the claims run alone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,16 @@
-"""How fast sweepers finish a backlog of payments, whether one bank holds up another, and how much memory it takes."""
+"""How fast sweepers finish a backlog of payments, whether one bank holds up another, and how much memory it takes.
+
+This benchmark measures how fast sweepers finish a backlog after an outage. The backlog consists of copies of one
+payment whose call got no answer. Each payment needs one HTTP call to a bank that takes 300 ms, and one booking in the
+database. The time runs from the first call to the last booking. Calls time out after 2 seconds, Celery uses Redis, and
+no new payments arrive meanwhile.
+
+- The first table has the payments that are finished each second, by one sweeper alone and by all sweepers together. One
+  sweeper alone is measured on 15 payments.
+- The second table asks whether errors slow the sweepers down. The bank takes one second for each call, and the table
+  has the average number of calls in progress, without errors and with 20% errors.
+- The third table asks whether a sweeper needs more memory for a larger backlog.
+"""
 
 import argparse
 import re
@@ -162,6 +174,8 @@ def report(options):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.recovery", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.recovery", description=(__doc__ or "").splitlines()[0]
+    )
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="only these measurements")
     run(parser, report)

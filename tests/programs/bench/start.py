@@ -1,4 +1,8 @@
-"""Measures what a package adds to the start of a web worker, and to its first request."""
+"""Measures what a package adds to the start of a web worker, and to its first request.
+
+Compiling to bytecode and reading files are left out. So are this package's pages in the admin, which a worker imports
+only when somebody opens one.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,9 @@ OURS = "django_idempotency"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.start", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.start", description=(__doc__ or "").splitlines()[0]
+    )
     parser.add_argument("--against", metavar="COMMIT", help="also measure this commit, which must have today's format")
     parser.add_argument("--without-celery", action="store_true", help="as if Celery were not installed")
     run(parser, _report, durable=False)

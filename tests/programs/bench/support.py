@@ -1,6 +1,16 @@
 """How long the pages for "I was charged twice" take in a busy table.
 
 python -m tests.programs.bench.support                       # one and ten million records; some minutes, and 7 GB
+
+This benchmark times the pages of the admin that answer "I was charged twice", in a table with the records of the last
+20 hours. One customer has three payments: two that were made five seconds apart ten hours ago, and one that was made a
+moment ago. The column *finds* says which of these payments each page shows.
+
+- *The floor* is no page, but one plain ``LIKE`` query over all records, for comparison. It may use both cores.
+- *A key's page* is the page of the record of the first payment. It should point to the second payment.
+- *Search by customer* should find all three payments.
+
+Each page reads all sealed records with one query, and gives up after five seconds.
 """
 
 from __future__ import annotations

@@ -1,6 +1,17 @@
 """How long an operation of three steps takes, beside the same workflow in DBOS.
 
 python -m tests.programs.bench.workflows
+
+A payment has three steps: it inserts a row, calls a card processor, and inserts a second row. The payment runs as an
+operation of this package, and as a workflow of DBOS, a library for durable workflows. The operation and the workflow
+both record each step, so that they can resume after a crash. Both use the same SQL and the same database, on persistent
+connections. A function that returns at once stands in for the card processor. DBOS is measured in two ways:
+
+- *DBOS, transactions* commits each insert together with the record of its step, as an operation does.
+- *DBOS, plain steps* records a step after it has run. Recording afterwards is cheaper, but if the process crashes
+  between the step and its record, the insert runs again.
+
+The times are medians for a whole payment.
 """
 
 from __future__ import annotations
