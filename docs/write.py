@@ -59,6 +59,7 @@ _PART = re.compile(
 _WORD = re.compile(
     r"""
     ^```(?s:.*?)^```$ | ^\#.*$ | \[[^]]+\]\([^)]+\)  # Blocks of code, headings and links stay as they are.
+    | ^Setting:\ `\w+`  # This one would lead to the heading right above it.
     | `[^`]+` | IDEMPOTENCY\[[^]]+\] | (?<![\w.])[A-Z][A-Z0-9_]+\b
     """,
     re.MULTILINE | re.VERBOSE,
@@ -96,14 +97,14 @@ def _link_options(text: str, page: Path) -> str:
     """Link the names of settings, and of fields of the policy, to their headings."""
     # A field such as ``key`` or ``using`` has the same name as arguments of other functions.
     distinct_fields = [each.name for each in fields(IdempotencyPolicy) if "_" in each.name]
+    target = DOCS / "reference/settings.md"
+    address = "" if page == target else Path(os.path.relpath(target, page.parent)).as_posix()
 
     def link(word: re.Match[str]) -> str:
         shown = word[0].strip("`")
         name = re.sub(r"""^IDEMPOTENCY\[["'](\w+)["']\]$""", r"\1", shown)
         if name not in SETTINGS and name not in distinct_fields:
             return word[0]
-        target = DOCS / "reference" / ("settings.md" if name in SETTINGS else "policy.md")
-        address = Path(os.path.relpath(target, page.parent)).as_posix()
         return f"[`{shown}`]({address}#{name.lower()})"
 
     return _WORD.sub(link, text)
@@ -151,28 +152,13 @@ _HEAD = """\
 
 
 def settings() -> str:
-    """Each setting has an anchor to link to. The page of the policy describes those that a view can override."""
+    """The settings that no view can override. :func:`policy` describes the others, so each anchor exists once."""
     of_policy = [each.name.upper() for each in fields(IdempotencyPolicy)]
-    own, rows = [], []
-    for name, setting in SETTINGS.items():
-        default = _shown(setting.default)
-        if name in of_policy:
-            field = name.lower()
-            rows.append((f"{_anchors(field)}[`{name}`](policy.md#{field})", default))
-        else:
-            own.append(_describe_option(name, setting.help, default))
-    introduction = (
-        "Each of these settings is the default of the [policy's](policy.md) field of the same name in lower case,\n"
-        "with which a view can override it. The links lead to the descriptions of those fields."
+    return "\n\n".join(
+        _describe_option(name, setting.help, f"Default: {_shown(setting.default)}.")
+        for name, setting in SETTINGS.items()
+        if name not in of_policy
     )
-    table = _table(("Setting", "Default"), rows)
-    return "\n\n".join(["## For the whole project", *own, "## Defaults for each view", introduction, table])
-
-
-def _anchors(name: str) -> str:
-    """The anchors that a heading of this name would have: GitHub keeps an underscore, and Sphinx makes it a hyphen."""
-    spellings = sorted({name, name.replace("_", "-")})
-    return "".join(f'<a id="{each}"></a>' for each in spellings)
 
 
 def policy() -> str:
@@ -180,37 +166,38 @@ def policy() -> str:
     missing = [each.name for each in fields(IdempotencyPolicy) if each.name not in described]
     if missing:
         raise ValueError(f"The docstring of IdempotencyPolicy says nothing of {missing}.")
-    options = (
-        _describe_option(each.name, described[each.name], _fallback(each.name)) for each in fields(IdempotencyPolicy)
-    )
-    return "\n\n".join(["## Fields", *options])
+    # The fields that have a setting come first, in the order of the settings, which begin with the most usual ones.
+    with_setting = [name.lower() for name in SETTINGS if name.lower() in described]
+    names = dict.fromkeys([*with_setting, *described])
+    return "\n\n".join(_describe_option(name, described[name], _fallback(name)) for name in names)
 
 
 def _fallback(field: str) -> str:
     setting = SETTINGS.get(field.upper())
     if setting is None:
-        return "not set. This field has no setting"
-    return f"{_shown(setting.default)}, from the setting [`{field.upper()}`](settings.md#{field})"
+        return "This field has no setting."
+    return f"Setting: `{field.upper()}`. Default: {_shown(setting.default)}."
 
 
 def _describe_option(name: str, text: str, default: str) -> str:
     if name.lower() in _EXPLAINED:
         text += f" See {_EXPLAINED[name.lower()]}."
-    return f"### `{name}`\n\n{text}\n\nDefault: {default}."
+    return f"### `{name}`\n\n{default}\n\n{text}"
 
 
 _EXPLAINED = {
-    "admin_databases": "[scopes](../how-to/scopes.md)",
-    "body_codec": "[how to encrypt bodies](../how-to/secrets.md#encrypt-the-bodies-of-one-view)",
-    "derived_key_namespace": "[derived keys](../how-to/derived-keys.md)",
-    "encryption_keys": "[encryption](../how-to/encryption.md)",
-    "failpoints_enabled": "[failpoints](failpoints.md)",
-    "fingerprint": "[the rules for fingerprints](policy.md#rules-for-fingerprints)",
-    "flat_databases": "[Citus](../how-to/citus.md)",
-    "lease": "[how to choose a lease](../how-to/choose-a-mode.md#choose-a-lease)",
-    "mode": "[how to choose a mode](../how-to/choose-a-mode.md)",
-    "outcomes": "[the rules for outcomes](policy.md#rules-for-outcomes)",
+    "admin_databases": "[tenants](../how-to/tenants.md)",
+    "body_codec": "[how to protect stored data](../how-to/secrets.md)",
+    "derived_key_namespace": "[derived keys](../how-to/resolvers.md)",
+    "encryption_keys": "[how to protect stored data](../how-to/secrets.md)",
+    "failpoints_enabled": "[testing](../how-to/testing.md)",
+    "fingerprint": "[the rules for fingerprints](#rules-for-fingerprints)",
+    "fingerprint_ignores": "[tenants](../how-to/tenants.md)",
+    "flat_databases": "[Citus](../how-to/failover.md)",
+    "mode": "[how to choose a mode](../how-to/views.md)",
+    "outcomes": "[the rules for outcomes](#rules-for-outcomes)",
     "problem_base_uri": "[problems](problems.md)",
+    "refuse_late": "[late retries](headers.md#late-retries)",
     "replay_headers": "[the headers of a replay](headers.md#on-a-replay)",
     "scope": "[scopes](../how-to/scopes.md)",
     "stale_after": "[the sweeper](../how-to/sweeper.md)",

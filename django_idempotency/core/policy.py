@@ -65,20 +65,26 @@ class IdempotencyPolicy:
     :param scope: ``callable(request)`` that returns the owner of the key as a string. Without it, the authenticated
         user owns the key. If the callable returns None or an empty string, the request is refused.
     :param fingerprint: a :class:`FingerprintRules` that says which parts of a request must be the same in a retry.
-    :param lease: how long a claim is valid unless its worker renews it.
+    :param lease: how long a claim is valid unless its worker renews it. After a worker was killed, retries wait for at
+        most this long.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
-        the other modes a duplicate gets 409 at once, unless you set ``duplicates_wait``.
+        the other modes, ``duplicates_wait`` decides whether it waits. Keep this time below twice PostgreSQL's
+        ``deadlock_timeout`` (1 s by default), or PostgreSQL may cancel the first request.
     :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
         ``@once`` has a default of seven days, and an operation keeps its record at least for its
         ``downstream_retention``.
     :param outcomes: an :class:`OutcomeRules` that says which responses are recorded, and which let a retry run again.
+        The response of an operation is always recorded, so in PHASED mode these rules apply only if the view returns
+        without calling one.
     :param max_response_bytes: the size of the largest response body that is stored. After a larger response, a retry
         gets 410 response-not-stored, and does not run the view again. With 0, no body is stored.
     :param replay_headers: the names of the response headers to replay. None replays all that describe the result.
+        This field has no effect in PHASED mode.
     :param using: the alias of the database that stores the view's records and its writes, or ``callable(scope)`` that
-        returns the alias.
+        returns the alias. With None, the database router chooses.
     :param endpoint: the name that records use for the view. Set it so that retries survive a renaming of the view.
-    :param body_codec: a :class:`BodyCodec` that transforms stored response bodies, for example to encrypt them.
+    :param body_codec: a ``BodyCodec(pack, unpack)`` that transforms stored response bodies, for example to compress
+        them. Both functions take bytes and return bytes.
     :param refuse_late: refuse (410 too-late) a retry whose record may have expired, instead of running it as new. A
         request is refused if it has no record and its first attempt is older than the retention. The client tells the
         time of its first attempt in the header that FIRST_SENT_HEADER names, or in its key if you set ``trust_uuid7``.

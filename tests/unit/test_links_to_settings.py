@@ -2,6 +2,7 @@
 
 import re
 
+from django_idempotency import IdempotencyPolicy
 from django_idempotency.conf import SETTINGS
 from tests.support.repository.walkthrough import REPOSITORY
 
@@ -38,12 +39,15 @@ def test_each_page_that_names_a_setting_links_to_its_heading():
     assert not unlinked, "\n".join(["Link these to reference/settings.md#<name in lower case>:", *unlinked])
 
 
-def test_the_reference_has_a_heading_or_a_row_with_an_anchor_for_each_setting():
-    prose = read_prose(REFERENCE)
-    headings = re.findall(r"^### `(\w+)`$", prose, re.MULTILINE)
-    rows = re.findall(r'<a id="(\w+)"></a>\[`(\w+)`\]', prose)
-    assert [name for anchor, name in rows if anchor != name.lower()] == []
-    assert sorted(headings + [name for _, name in rows]) == sorted(SETTINGS)
+def test_the_reference_has_one_anchor_for_each_setting_and_each_field_of_the_policy():
+    headings = re.findall(r"^#+ `?(\w+)`?$", read_prose(REFERENCE), re.MULTILINE)
+    names = {"settings", *map(str.lower, SETTINGS), *IdempotencyPolicy.__dataclass_fields__}
+    assert sorted(map(str.lower, headings)) == sorted(names)
+
+
+def test_the_reference_spells_each_setting_as_a_project_writes_it():
+    spelled = re.findall(r"^(?:###|Setting:) `([A-Z0-9_]+)`", read_prose(REFERENCE), re.MULTILINE)
+    assert sorted(spelled) == sorted(SETTINGS)
 
 
 def test_a_setting_is_found_alone_with_a_value_and_in_its_dictionary():
