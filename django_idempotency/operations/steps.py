@@ -347,7 +347,8 @@ class Op:
 def require_known_path(claim: PhasedClaim, definition: Definition, progress: Progress) -> None:
     """Refuse a record that took an ``op.patched()`` branch which this code lacks, as during a rolling deployment.
 
-    The resolver and the void of this code would look for the wrong calls.
+    The resolver and the void of this code would look for the wrong calls. The record is left to workers with the new
+    code, and needs review if none finishes it within about an hour, as after a deployment that was rolled back.
     """
     if progress.patches:
         Op(claim, definition, progress, compensating=False)._require_known_path()  # noqa: SLF001 - not for projects

@@ -52,6 +52,8 @@ def recover_operations(*, after: timedelta = timedelta(0)) -> list[Answer]:
 
     If one does not finish, this raises the cause, such as the error of its resolver.
 
+    After ``answer_call``, an operation resumes at the commit. A ``TestCase`` never commits, so call this there.
+
     :param after: act as if so much time had passed since the calls were sent, such as ``give_up_after``.
     """
     __tracebackhide__ = True

@@ -1,32 +1,41 @@
-"""The test of two keys and one order that the guide to testing payments prints, and what it notices."""
+"""A customer who reloads the page pays with a second key. Only the order's own guard can stop that payment."""
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
-from example_project.payments import orders
+from django_idempotency.testing import APIClient
+from example_project.payments import gateway, orders
+from example_project.payments.factories import OrderFactory
 from example_project.payments.models import Order
-from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.wide
 
 
-@pytest.fixture
-def printed_test():
-    return run_recipe("test-payments.md", "def test_two_keys").test_two_keys_charge_an_order_once
+def check_two_keys():
+    order = OrderFactory()
+    client = APIClient()  # sends a new key with each request
+    client.force_authenticate(order.owner)
+    with mock.patch.object(gateway, "charge", side_effect=TimeoutError) as charge:  # its answer is lost
+        first = client.post(f"/api/orders/{order.pk}/pay/", {"card": "tok_1", "amount": order.amount})
+        second = client.post(f"/api/orders/{order.pk}/pay/", {"card": "tok_2", "amount": order.amount})
+    assert charge.call_count == 1
+    assert (first.status_code, second.status_code) == (503, 409)
 
 
-def test_the_printed_test_of_two_keys_passes_on_the_example(db, printed_test):
-    printed_test(db)
+def test_two_keys_charge_an_order_once(db):
+    check_two_keys()
 
 
 @pytest.mark.parametrize("refused", [[], ["paid"]], ids=["no guard", "only a paid order is refused"])
-def test_the_printed_test_of_two_keys_fails_if_a_second_attempt_can_begin(db, printed_test, monkeypatch, refused):
+def test_two_keys_charge_twice_if_a_second_attempt_can_begin(db, monkeypatch, refused):
     def begin(order_id, attempt, shown):
         order = Order.objects.get(pk=order_id)
         return None if order.status in refused else order.amount
 
     monkeypatch.setattr(orders, "begin", begin)
     with pytest.raises(AssertionError) as failure:
-        printed_test(db)
+        check_two_keys()
     assert failure.traceback[-1].locals["charge"].call_count == 2

@@ -179,3 +179,9 @@ def test_the_task_does_not_ship_an_order_that_the_view_has_shipped(app, ship, or
     assert ship("a").status_code == 201
     assert app.tasks.ship_once(order=order.pk).status == 409
     assert len(warehouse.parcels) == 1
+
+
+def test_the_printed_test_passes(app):
+    printed = {"__package__": "shop"}
+    exec(find_recipe("write-an-operation.md", "# shop/tests.py"), printed)
+    printed["test_an_order_is_shipped_once_after_a_lost_answer"](db=None)
