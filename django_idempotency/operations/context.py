@@ -1,4 +1,8 @@
-"""What an operation carries from its first run to each later one: the tenant, the language and the time zone."""
+"""What an operation carries from its first run to each later one: the tenant, the language and the time zone.
+
+Nothing else of the request is carried, such as its URLconf or script prefix, or a time zone that is a fixed offset or
+comes from pytz. If the tenant's schema has been deleted meanwhile, the operation needs review.
+"""
 
 from __future__ import annotations
 

@@ -106,6 +106,10 @@ def operation(
 ) -> Callable[[Callable[Concatenate[Op, Parameters], Answer]], Operation[Parameters]]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
 
+    If the view and its operation set the same field of the policy, the longer ``retention``, the smaller
+    ``max_response_bytes`` and the view's ``body_codec`` win. A sweeper finds that codec only if the view declares it
+    and is in ROOT_URLCONF. If you set ``fingerprint`` here, set the same rules on the view.
+
     :param name: identifies the operation in records. If you change it, operations in flight need review. Under
         ``@once``, also pass the old name as ``@once(name=...)``, or keys that were already used run again.
     :param downstream_takes_keys: True if the other system returns its first answer when it gets a derived key again.

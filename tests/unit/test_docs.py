@@ -101,7 +101,7 @@ def test_overridden_methods_are_hooks() -> None:
 
 
 def test_the_recipe_for_derived_keys_makes_the_keys_of_this_package() -> None:
-    derived = run_recipe("derived-keys.md", "sha256").derived
+    derived = run_recipe("../reference/operations.md", "sha256").derived
     for parts in (
         ("a", "b", "c"),
         ("auth.user:5 payments.card_payment:POST", "order-1", "authorise"),

@@ -27,7 +27,21 @@ _NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
 
 class NotStorable(LoggableError, TypeError):
-    """Raised if a value cannot be stored. The message says where the value is, and never shows the value."""
+    """Raised if a value cannot be stored. The message says where the value is, and never shows the value.
+
+    Besides JSON, these come back as they were: ``Decimal``, ``UUID``, dates, times, durations, bytes, registered types,
+    and the ``Money`` and ``Currency`` of django-money or py-moneyed, without their ``format_options``.
+
+    A dataclass, a pydantic model, a mapping or an object with ``to_dict()`` becomes a dictionary, a tuple a list, and a
+    float of 10^16 or more an integer. A member of an enum becomes its value, a lazy translation its text, and the saved
+    file of a model its name. Anything else, such as a set or an instance of a model, cannot be stored.
+
+    The keys of a dictionary keep their type. They may be texts, numbers, None, dates, UUIDs or members of a registered
+    enum, and no two may have the same text. In a pydantic model that is not registered, keys become text, and sets
+    become lists.
+
+    In the response of a view, bytes are in Base64, and money is ``{"amount": "1.50", "currency": "EUR"}``.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__(visible(message))  # A client may have chosen the names in the path.

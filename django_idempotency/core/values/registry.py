@@ -91,7 +91,15 @@ def register_type(
 ) -> None:
     """Register a class, so that stored values are restored as its instances. Call it in ``AppConfig.ready()``.
 
-    Enums, dataclasses, named tuples and pydantic models need neither ``encode`` nor ``decode``.
+    Enums, dataclasses, named tuples and models of pydantic 2.11 or later need neither ``encode`` nor ``decode``.
+    Register each of their subclasses too, and the classes in the fields of a dataclass or a named tuple. Tuples and
+    sets in their fields keep their type. Any other class needs both functions, as in
+    ``register_type(Fraction, "shop.fraction", encode=str, decode=Fraction)``. A client gets what ``encode`` returns.
+
+    While records contain the type, keep it registered in all workers and sweepers. A process without the registration
+    raises an error, and runs nothing. Stored values must still fit the class, so give a new field a default, and keep
+    old fields and members. A record from before the registration returns the plain value, and so does a result that a
+    person has entered in the admin. If a task returns an instance, its result backend must be able to store that too.
 
     :param cls: the class. If you pass functions, they also store its subclasses.
     :param name: identifies the type in records, so keep it. It has a dot, as in ``shop.money``.

@@ -51,8 +51,8 @@ VALUES = [
 
 
 def test_parameters_and_results_keep_type_and_precision_through_a_sweep_and_a_replay(workshop):
-    run_recipe("values.md", "shop.verdict", Verdict=Money)
-    run_recipe("values.md", "shop.fraction")
+    run_recipe("../reference/operations.md", "shop.verdict", Verdict=Money)
+    register_type(Fraction, "shop.fraction", encode=str, decode=Fraction)
     seen = []
 
     def pay(op, *, values):

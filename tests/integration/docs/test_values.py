@@ -1,4 +1,4 @@
-"""Objects of other packages as they are stored. The operation of the guide gets one too."""
+"""Objects of other packages as they are stored. An operation gets one too."""
 
 from decimal import Decimal
 from unittest.mock import Mock
@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from django_idempotency.core.values.codec import as_stored
+from django_idempotency.operations import operation
 from django_idempotency.testing import recover_operations, run_operation
-from tests.support.repository.recipes import run_recipe
 
 stripe = pytest.importorskip("stripe")
 
@@ -20,12 +20,17 @@ def test_a_subscription_keeps_its_items_and_their_decimals():
     assert as_stored(stripe.Subscription.construct_from(sent, "sk_test_none"), "it") == sent
 
 
-def test_the_operation_of_the_guide_gets_a_decimal_and_a_dictionary_after_a_lost_answer(db, no_operations):
+def test_an_operation_gets_a_decimal_and_a_dictionary_after_a_lost_answer(db, no_operations):
     draft = stripe.Invoice.construct_from({"id": "in_1"}, "sk_test_none")
     accounting = Mock(**{"create_draft.side_effect": [TimeoutError, draft]})
-    recipe = run_recipe("values.md", "@operation", accounting=accounting, save_draft=lambda *values: values)
+
+    @operation("shop.draft_invoice", downstream_takes_keys=True)
+    def draft_invoice(op, *, amount):
+        filed = op.call("draft", lambda key: accounting.create_draft(amount, key=key, timeout=op.call_timeout))
+        return op.finish(lambda: (filed["id"], amount))
+
     with pytest.raises(TimeoutError):
-        run_operation(recipe.draft_invoice, amount=Decimal("35.10"))
+        run_operation(draft_invoice, amount=Decimal("35.10"))
     (answer,) = recover_operations()
     assert answer.data == ["in_1", Decimal("35.10")]
 
