@@ -44,17 +44,19 @@ def send_request(
     """Send an HTTP request from the function that you pass to ``op.call``. Return the response if it is a 2xx.
 
     Redirects are not followed, because a failure at the second address says nothing about the first. The ``result`` of
-    ``Declined`` and ``NotExecuted`` is a dict with ``status_code`` and ``body``. Any other error leaves the outcome
-    unknown.
+    ``Declined`` and ``NotExecuted`` is a dict with ``status_code`` and ``body``, as parsed JSON or as text. Both are
+    None if nothing was sent: the request could not be built, or the connection, a proxy's tunnel or the TLS handshake
+    has failed. Any other error leaves the outcome unknown.
 
-    :param client: an ``httpx.Client`` or a ``requests.Session``.
+    :param client: an ``httpx.Client`` or a ``requests.Session`` that does not retry by itself.
     :param timeout: pass ``op.call_timeout``.
     :param declined: the statuses by which the system refuses for good, or a function that tells from the response.
         401 and 429 never count, because they say nothing about earlier attempts.
     :param not_executed: the statuses by which the system turns a request away before it acts.
     :param options: for ``client.request()``, such as ``json`` and ``headers``.
     :raises Declined: the response is one that ``declined`` names.
-    :raises NotExecuted: the request was not sent, or the status is in ``not_executed``.
+    :raises NotExecuted: the request was not sent, or the status is in ``not_executed``. The next attempt waits as long
+        as the header ``Retry-After`` asks.
     """
     response, was_repeated = _choose_sender(client)(client, method, url, {**options, "timeout": timeout})
     status = response.status_code

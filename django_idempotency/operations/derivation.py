@@ -15,6 +15,9 @@ def derive_key(scope: str, key: str, step: str, *, hexadecimal: bool = False, na
     It is the SHA-256 over purpose, scope, key and step, each in UTF-8 and preceded by its length as eight bytes, big
     end first. By default, return its first 16 bytes as a UUID of version 8 (RFC 9562, section 5.8) whose byte 8 is odd.
 
+    Without an operation, choose any ``scope``, and pass the id of what must happen once, such as an order, as ``key``.
+    Never pass the id of a message, because a message that is published again gets a new one.
+
     :param hexadecimal: return all 32 bytes as 64 digits.
     :param namespace: a fifth part, after the step. The setting DERIVED_KEY_NAMESPACE is not read: without a record, a
         change of it would give a retry another key.
