@@ -46,10 +46,8 @@ class FingerprintRules:
 
     A field is a path of names with dots, such as ``metadata.sent_at``, and includes everything below it. In a list, the
     path applies to each element: ``items.sent_at``. In a form, a path is the name of a field or file, and
-    ``items.sent_at`` also matches ``items[0][sent_at]``. A missing field is not equal to null. Suppose that you include
-    ``card.id``. If ``card`` is a text in some body, and not an object, the whole text is compared.
-
-    The rules apply to JSON, forms and multipart forms. Any other body is compared as a whole.
+    ``items.sent_at`` also matches ``items[0][sent_at]``. Paths have no wildcards or list indexes. The rules apply to
+    JSON, forms and multipart forms, and any other body is compared as a whole.
 
     :param include: only these fields of the body are compared.
     :param exclude: these fields of the body are not compared. Use it for fields that a client changes on each attempt,
@@ -108,7 +106,12 @@ class FingerprintRules:
         return below == {}  # A path ends at the field, or above it.
 
     def prune(self, value: JsonValue) -> JsonValue:
-        """Remove the members that are not compared from ``value``, and return it."""
+        """Remove the members that are not compared from ``value``, and return it.
+
+        A missing field is not equal to null. If ``metadata.sent_at`` is excluded, it still counts whether ``metadata``
+        is present, so exclude all of ``metadata`` if a client adds it only to its retries. If ``author.id`` is included
+        and ``author`` is a text in some body, the whole text is compared.
+        """
         if not self._tree:
             return value
         pending = [(value, self._tree)]

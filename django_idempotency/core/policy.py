@@ -58,7 +58,7 @@ class IdempotencyPolicy:
         client does not know that key, so its retry still counts as a new request.
     :param methods: the HTTP methods that need a key. If you list them, here or in the settings, the key of any other
         method is ignored. If you do not, a PUT or DELETE needs no key, but is protected if it has one, except in PHASED
-        mode and in a view with its own ``key``.
+        mode and in a view with its own ``key`` or ``get_idempotency_key``.
     :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
     :param key: ``callable(request)`` that returns the key or None. Set this field if the key is not in the usual
         header. ``django_idempotency.keys`` has helpers for other headers, bodies and forms.

@@ -19,7 +19,10 @@ _NO_WEIGHT = re.compile(r"\s*q=0(\.0*)?\s*", re.IGNORECASE)
 
 
 def fit_coding(response: HttpResponse, request: HttpRequest) -> None:
-    """Decompress the body of ``response``, unless the client accepts its coding or that cannot be undone."""
+    """Decompress the body of ``response``, unless the client accepts its coding or that cannot be undone.
+
+    Only gzip and deflate can be undone, so a project should apply other codings, such as ``br``, in a middleware.
+    """
     coding = _normalize(response["Content-Encoding"])
     if _is_accepted(coding, request.headers.get("Accept-Encoding", "")):
         return

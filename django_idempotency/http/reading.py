@@ -89,6 +89,9 @@ class Reader:
 def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     """Return the request with its key or, if it runs without a claim, how it is counted.
 
+    If a request has several faults, the first one decides the response. The order is: whether the caller may use the
+    view, the key, its owner, the body, the time of the first attempt, and last the record of an earlier request.
+
     :raises IdempotencyError: the request is refused.
     """
     bookmark = Bookmark(reader.request, reader.view_request)

@@ -119,14 +119,14 @@ def test_a_new_token_is_ignored_in_a_form_but_not_in_json(site, field):
 
 
 def test_the_rule_of_the_reference_ignores_a_new_token_of_a_captcha_in_json(site):
-    rule = find_recipe("../reference/fingerprint.md", "g-recaptcha-response").splitlines()[-1]
+    rule = find_recipe("../reference/headers.md", "g-recaptcha-response").splitlines()[-1]
     site.add(viewset(Handling(answers()), {"fingerprint": eval(rule)}))
     first, again = (site.send(body={"g-recaptcha-response": token}) for token in "ab")
     assert_replays(again, first)
 
 
 def test_the_policy_of_the_reference_ignores_a_new_time_of_sending(site):
-    policy = run_recipe("../reference/fingerprint.md", "class OrderViewSet").OrderViewSet.idempotency_policy
+    policy = run_recipe("../reference/headers.md", "class OrderViewSet").OrderViewSet.idempotency_policy
     site.add(viewset(Handling(answers()), {"fingerprint": policy.fingerprint}))
     first, again = (site.send(body={"item": "tea", "sent_at": time}) for time in ("10:00", "10:01"))
     assert_replays(again, first)
