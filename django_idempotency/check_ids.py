@@ -1,4 +1,4 @@
-"""The ids of the checks, such as ``django_idempotency.E001``. Each has a heading in docs/reference/checks.md."""
+"""The ids of the checks, such as ``django_idempotency.E001``. Each has a line in docs/reference/checks.md."""
 
 from __future__ import annotations
 

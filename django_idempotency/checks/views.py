@@ -220,7 +220,8 @@ def check_tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
         yield build_message(
             "E024",
             "Users of two tenants can have the same id, and would share their keys and responses.",
-            "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user.",
+            "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user. If your tenants "
+            "share their tables and you have a setting TENANT_MODEL, rename it: it is taken as a sign of schemas.",
             protection.view,
         )
 

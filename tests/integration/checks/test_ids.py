@@ -15,12 +15,10 @@ from tests.support.repository.walkthrough import REPOSITORY
 pytestmark = pytest.mark.wide
 
 
-IDS = re.findall(
-    r"\n### ([EW]\d{3})\n\n(?:Error|Warning): ", (REPOSITORY / "docs/reference/checks.md").read_text(encoding="utf-8")
-)
+IDS = re.findall(r"\n- \*\*([EW]\d{3}):\*\* \S", (REPOSITORY / "docs/reference/checks.md").read_text(encoding="utf-8"))
 
 
-def test_every_id_has_a_heading_and_every_heading_an_id():
+def test_every_id_has_a_line_and_every_line_an_id():
     """One that is missing would be a message without an explanation."""
     folder = Path(django_idempotency.__file__).parent
     sources = "\n".join(file.read_text() for file in [*folder.glob("checks/*.py"), *folder.glob("*/checks.py")])
