@@ -45,10 +45,10 @@ class RequestOutcome(str, Enum):
     NEARLY_LATE = "nearly_late"
     """A retry came in the last quarter of the retention. The retry also counts under its usual outcome."""
 
+    # If the request also counts as NEW, the view has run. A retry then gets the response if the view's writes were
+    # committed, and otherwise runs the view again. A 500 with the problem silent-too-long also counts as UNAVAILABLE.
     UNAVAILABLE = "unavailable"
-    """503: the database of the records did not answer, or any database rolled the view back. If the request also counts
-    as NEW, the view has run. A retry then gets the response if the view's writes were committed, and otherwise runs the
-    view again. A 500 with the problem silent-too-long also counts as UNAVAILABLE."""
+    """503: the database of the records did not answer, or any database rolled the view back."""
 
     OBSERVED = "observed"
     """The request had a key and ran unprotected, because of the setting OBSERVE_ONLY."""

@@ -48,15 +48,15 @@ class RetrySafety:
 
         :param data: the body: an object that is sent as JSON, or text or bytes that are sent as they are.
         :param effects: a callable that returns a number that one request increases by one, such as
-            ``Charge.objects.count``.
+            ``Order.objects.count``.
         :param user: who sends the request. Use ``headers`` if the endpoint knows its callers by a token.
         :param sign: signs the requests to a webhook. Give a ``callable(body, headers)`` that returns the headers of a
             signature, such as ``StripeSignature(secret).sign``. The endpoint must refuse a wrong signature.
         :param format: ``json``, or ``multipart`` for a form.
         :param outside: a callable that returns how many calls and tasks your fakes of other systems have received. For
-            an operation, count what the other system has done, such as its charges. Mails are always counted.
+            an operation, count what the other system has done, such as its tickets. Mails are always counted.
         :param sent: a callable that returns all calls that your fakes have received, such as
-            ``lambda: charge.call_args_list``. If the database loses a request's commits and the request runs again, the
+            ``lambda: send.call_args_list``. If the database loses a request's commits and the request runs again, the
             second run must send the same calls.
         :param other_data: a body that the endpoint must refuse under the same key. By default, ``data`` with one more
             field. Pass ``data`` itself if the policy compares only the key, such as the id of an event.
