@@ -137,6 +137,12 @@ class MethodNotAllowed(IdempotencyError):
 
 
 class InProgress(_Retryable):
+    """The first request with the key is still running.
+
+    In ATOMIC mode, ``retry_after`` is one second. In the other modes, it is the time for which the first request has
+    run so far, but at most the rest of its lease, after which a retry may take over.
+    """
+
     status = 409
     outcome = RequestOutcome.CONFLICT
     slug = "in-progress"
@@ -293,7 +299,11 @@ class TransactionConflict(_Retryable):
 
 
 class SilentTooLong(TransactionConflict):
-    """The work went without a statement for longer than this package allows. A retry would end in the same way."""
+    """The work went without a statement for longer than this package allows. A retry would end in the same way.
+
+    A function under ``@once`` raises it to its caller. After three runs that end in this way, a background task fails,
+    and an operation needs review.
+    """
 
     status = 500
     outcome = RequestOutcome.UNAVAILABLE
