@@ -19,7 +19,10 @@ class Cause(str, Enum):
     """The worker was stopped, or its lease has expired without a recorded failure."""
 
     NO_ANSWER = "no_answer"
-    """A call, or the question of its resolver, got no clear answer."""
+    """A call, or the question of its resolver, got no clear answer.
+
+    An error from a database that does not store the record also counts as no answer.
+    """
 
     NOT_EXECUTED = "not_executed"
     """The other system could not be reached, or has turned the call away."""
