@@ -43,7 +43,7 @@ def run(
             f"{definition.name!r} was called under a key whose operation has finished: one key, one effect. "
             "The first operation stands, and a retry gets its response without running this one. Give each operation "
             "its own key: put @once(key=...) above @operation, and call them from a view without protection. For a "
-            'batch, stage a task for each item, as in the guide "Pay many payees".'
+            'batch, stage a task for each item, as in the section "Pay many payees" of the guide "Take payments".'
         )
     claim.begin_operation(definition)
     progress = _find_progress(claim, definition, parameters)

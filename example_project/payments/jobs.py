@@ -15,7 +15,11 @@ logger = logging.getLogger(__name__)
 
 
 def settle_payments() -> None:
-    """Ask the processor about each pending payment and refund. One that fails does not stop the others."""
+    """Ask the processor about each pending payment and refund. One that fails does not stop the others.
+
+    If your processor never lets an abandoned payment expire, cancel it there after a day. The next run then reopens
+    its order. Do not cancel a debit that is on its way.
+    """
     # A payment without a charge still has its operation, which the sweeper finishes.
     for payment in Payment.objects.filter(status="paying").exclude(charge=""):
         try:
@@ -31,7 +35,11 @@ def settle_payments() -> None:
 
 
 def settle_payment(payment: Payment) -> None:
-    """Ask for the current status, so that a webhook may call this for events that repeat or come out of order."""
+    """Ask for the current status, so that a webhook may call this for events that repeat or come out of order.
+
+    Let the webhook find the payment by its ``charge``. Keep running ``settle_payments`` too, because an event may never
+    come, or may come before the payment has its ``charge``.
+    """
     status = gateway.retrieve_charge(payment.charge)["status"]
     if status in gateway.PAID:
         orders.book(payment.order_id, payment.attempt, payment.charge, payment.amount)
@@ -48,7 +56,7 @@ def settle_refund(refund: OrderRefund) -> None:
 
 
 def find_unsettled_orders(age: timedelta = timedelta(hours=1)) -> QuerySet[Order]:
-    """Return the orders that a person should look at. Send an alert when there are any."""
+    """Return the orders that a person should look at. Send an alert when there are any, and see README.md."""
     long_ago = timezone.now() - age
     is_paying = Q(payment__status="paying", payment__attempted_at__lte=long_ago)
     is_refunding = Q(payment__refunds__status="refunding", payment__refunds__attempted_at__lte=long_ago)

@@ -1,4 +1,9 @@
-"""An order's page and its payment form, for a shop without an API."""
+"""An order's page and its payment form, for a shop without an API.
+
+The browser gets the status and the Location that the operation passes to ``op.finish``. A second click waits for the
+first, because of ``duplicates_wait``. The form sends the amount that it shows, and nothing is charged if the order has
+another by then. Write nothing in the view after the operation, because the sweeper does not run the view.
+"""
 
 from __future__ import annotations
 

@@ -26,5 +26,5 @@ def settle_payouts() -> None:
 
 
 def find_unsettled_payouts(age: timedelta = timedelta(hours=1)) -> QuerySet[Payout]:
-    """Return the payouts that a person should look at. Send an alert when there are any."""
+    """Return the payouts that a person should look at. Send an alert when there are any, and see README.md."""
     return Payout.objects.with_status().exclude(status="paid").filter(queued_at__lte=timezone.now() - age)

@@ -1,4 +1,4 @@
-"""``send`` of docs/how-to/clients.md and ``pay`` of after-pay.md order once, whatever becomes of a response."""
+"""``send`` of docs/how-to/clients.md and ``pay`` of payments.md order once, whatever becomes of a response."""
 
 from __future__ import annotations
 

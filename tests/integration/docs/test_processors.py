@@ -111,8 +111,8 @@ def test_a_payment_that_is_given_up_reopens_the_order(pay, processor):
 
 
 def read_table():
-    """Return PAID and FAILED of each processor in the guide."""
-    page = (REPOSITORY / "docs/how-to/processors.md").read_text(encoding="utf-8")
+    """Return PAID and FAILED of each processor in the app's README."""
+    page = (REPOSITORY / "example_project/payments/README.md").read_text(encoding="utf-8")
     rows = re.findall(r'^\| (\w+) \|[^|]+\| ("[^|]+") \| (".+") \|$', page, re.MULTILINE)
     return {name: [tuple(re.findall(r'"(\w+)"', cell)) for cell in cells] for name, *cells in rows}
 

@@ -1,4 +1,4 @@
-"""A page with the scripts of docs/how-to/clients.md and after-pay.md, as printed, and the API that they order from."""
+"""A page with the scripts of docs/how-to/clients.md and payments.md, as printed, and the API that they order from."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def gateway(request, view):
 
 
 def script(request, name):
-    guide = {"send": "clients.md", "pay": "after-pay.md"}[name]
+    guide = {"send": "clients.md", "pay": "payments.md"}[name]
     code = find_recipe(guide, f"// {name}.js", language="js")
     return HttpResponse(code, content_type="text/javascript")
 

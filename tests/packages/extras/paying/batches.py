@@ -19,7 +19,6 @@ from .banks import Processor
 from .shop import Shop, add_in_the_admin
 from .visit import CannotTryAgain, LeftOpen, MovedTwice, Visit, log_in
 
-GUIDE = "docs/how-to/batches.md"
 RUN = "royalties-2027-01"
 AMOUNTS = (1000, 2000, 3000)
 """One for each payee, so that the bank's ledger shows who was paid."""
@@ -184,4 +183,4 @@ def payout_run(project):
 
 RECIPES = [payout_run]
 FAILING = []
-PLAYED = {(GUIDE, "payouts.pay_out")}
+PLAYED = set()

@@ -22,7 +22,7 @@ from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
 from .visit import CannotTryAgain, MovedTwice, PaidUnseenAmount
 
-GUIDE = "docs/how-to/processors.md"
+GUIDE = "docs/how-to/payments.md"
 TUTORIAL = "docs/tutorial/card-payments.md"
 CHARGE = "pay_before"
 ROUTE = "orders/<pk>/pay/"
