@@ -1,1 +1,1 @@
-"""Hosted Checkout and subscriptions, as the guide shows them. The URLs need STRIPE_API_KEY and the extra ``stripe``."""
+"""Hosted Checkout and subscriptions. The URLs need STRIPE_API_KEY and the extra ``stripe``."""

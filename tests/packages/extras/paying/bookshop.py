@@ -117,4 +117,4 @@ def checkout_that_leaves_old_sessions_open(project):
 
 RECIPES = [stripe_checkout, checkout_with_one_click]
 FAILING = [(checkout_that_leaves_old_sessions_open, MovedTwice)]
-PLAYED = {("docs/how-to/stripe-checkout.md", "bookshop.pay_order")}
+PLAYED = set()
