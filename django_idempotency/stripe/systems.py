@@ -62,6 +62,10 @@ class Stripe:
     Its ``payment_intents``, ``refunds`` and ``transfers`` each have the method ``create``. Its ``client`` is the
     ``stripe.StripeClient``.
 
+    It needs version 13.0.0 or later of Stripe's SDK, and calls ``to_dict()``, which warns before version 15. If your
+    tests turn warnings into errors, an operation then fails at a decline, unless you add the filter
+    ``ignore:Deprecated. The public interface will be removed:DeprecationWarning``.
+
     :param api_key: a secret or restricted key.
     :param name: identifies the account in records. Give each account its own, and keep it while calls are in flight.
     :param timeout: of each request.
@@ -106,6 +110,10 @@ class Stripe:
     ) -> dict[str, Any]:
         """Make any other POST or DELETE of API v1 as the step ``name``. If it gets no answer, it is sent again.
 
+        After a 500, only an event that you pass to ``answer`` can tell the result. No event can if the request has
+        ``expand``, is made in a void, or is not among those of the manual's page "The adapter for Stripe". A person
+        must then decide.
+
         :param method: of ``client.v1``, such as ``client.v1.payment_intents.capture``. It gets the ``arguments``.
         :param is_harmless: the request moves no money unless you use its result, like a new Checkout Session. An error
             that Stripe would repeat, such as a 500, then raises ``Declined`` instead of ending in review.
@@ -145,7 +153,8 @@ class Stripe:
     def answer(self, event: Mapping[str, Any] | stripe.Event | stripe.v2.core.EventNotification) -> bool:
         """Answer the open call whose result is the object of this event, and return whether there was one.
 
-        Call it for every event whose signature is verified. A thin event has no object, and answers nothing.
+        Call it for every event whose signature is verified. A thin event has no object, and answers nothing. A call
+        with a ``stripe_account`` is answered only by an event of that connected account.
 
         :raises TypeError: the argument is not a whole event.
         """
@@ -215,10 +224,16 @@ class StripeResource(System):
     ) -> dict[str, Any]:
         """Create the object once, as the step ``name``, and return it as a dictionary.
 
+        Stripe is searched for the object of an unanswered call if Stripe replays a 500, if the call is over 18 hours
+        old, or before a void reverses the operation. Stripe may still complete a request after a 500, so a person is
+        asked only if no object appears in those 18 hours. A person is also asked if Stripe replays an object that was
+        made over five minutes before the call began, because it belongs to an earlier request with the same key.
+
         :param params: as for the SDK, but without ``expand``. They must be the same in each run. The metadata gets the
             entry ``idempotency_key``, and with ``confirm`` also ``idempotency_confirms``.
         :param stripe_account: the connected account to act for. It is recorded in a phase before the call.
-        :raises Declined: Stripe has refused the request.
+        :raises Declined: Stripe has refused the request, or the search has found that an intent with ``confirm`` is
+            canceled. The ``code`` is then that of the intent's last payment error, or else ``canceled``.
         """
         metadata = dict(params.get("metadata") or {})
         if params.get("expand"):
