@@ -2,6 +2,13 @@
 
 Run it hourly, as the owner of the table. It is safe while requests are served, and if it is interrupted, the next run
 goes on from there. It ends with status 3 if a partition needs review.
+
+It leaves these partitions to you. One that "was not made by this app" may have lost its comment in a restore: set the
+comment 'django_idempotency: partition of sealed keys' again. If somebody began to detach one, run ALTER TABLE
+idempotency_key_sealed DETACH PARTITION ... FINALIZE. If there is a DEFAULT partition, wait until its records have
+expired, set a lock_timeout so that requests do not queue behind you, and detach it. If a detached partition has
+unexpired records, their retries run again: copy its rows into idempotency_key_sealed at once, except those whose id is
+already in idempotency_key.
 """
 
 from __future__ import annotations

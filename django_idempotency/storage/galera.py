@@ -3,6 +3,11 @@
 So requests on two nodes can both claim a key. The first to commit wins, and the other gets a deadlock error at any
 statement. A write based on a stale read fails in the same way, so only a read that no write follows needs
 ``catch_up()``.
+
+A request gets 503 if its node has no quorum, or if it loses a conflict over a row of the project. All connections of a
+process must reach one node: a lease is renewed on a second connection, and on another node the renewal would conflict
+with the request itself. The project's own queries may not yet see another node's commits, unless it sets
+``wsrep_sync_wait``.
 """
 
 from __future__ import annotations

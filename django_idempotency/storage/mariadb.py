@@ -3,6 +3,16 @@
 Concurrent requests with the same key wait for the first one's uncommitted row. The two servers differ in how that wait
 is limited. The nodes of a Galera cluster share no locks, so there both requests can claim the key. The one that commits
 later has *lost the race*, and gets a deadlock error.
+
+These servers also differ from PostgreSQL in what a project has to mind:
+
+- ``max_wait`` is rounded to whole seconds.
+- Protected requests get 503 while a backup holds ``LOCK TABLES`` or ``FLUSH TABLES WITH READ LOCK``. A
+  ``lock_wait_timeout`` of a few seconds keeps queries from waiting for the whole backup.
+- MySQL has no ``idle_transaction_timeout``, but only ``wait_timeout``, which also ends idle connections.
+- To avoid deadlocks, a view locks a row that it will change, such as an order, before it inserts rows that refer to
+  that row. A view that uses an Aria table gets 500.
+- A proxy must send all statements of a transaction to the primary. Under gevent, the driver is PyMySQL 1.2.4.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 This is the store for SQLite, which has one writer at a time, so concurrent requests wait for the database lock. A claim
 that does not get it within the time-out of the connection is refused as unavailable. ``mariadb`` and ``flat`` subclass
 it.
+
+On SQLite, ``max_wait`` therefore has no effect, and nothing ends a transaction that hangs. If the counts of requests
+are saved in the background while a view loops over ``QuerySet.iterator()``, a write inside that loop can fail. A loop
+over a list does not.
 """
 
 from __future__ import annotations

@@ -5,6 +5,11 @@ not, so the next holder of the lock would miss its writes. And after a failed qu
 
 So before an unlock on PostgreSQL, ``LockKeeper`` takes the session's locks again as transaction locks, which last until
 the COMMIT. In a broken transaction, it postpones the unlock until after the rollback. On MySQL, it can only warn.
+
+Every exclusive lock is kept, and a shared one if something was written while it was held. So locks that a view takes
+one after the other are held together, and thousands of them can exceed ``max_locks_per_transaction``. With
+django-pglock, ``with pglock.advisory(..., xact=True)`` fails inside a transaction, so a view calls the lock's
+``acquire()`` instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Replace broken database connections, and open separate ones for background work."""
+"""Replace broken database connections, and open separate ones for background work.
+
+If a project has pools for several databases, two requests can each hold the last connection of one pool, and wait for a
+connection of the other. So at most one pool may have fewer connections than the process has threads.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,12 @@
 
 The catalog and the comment on the partition show how far its removal has come. So each step can check by itself whether
 it may run: after an interruption, beside another pruner, and behind a pooler that keeps no session.
+
+A pooler is detected by the process id that a connection announces, which is not that of the server process. By their
+documentation, the hosted services have these direct addresses: the instance or Aurora's cluster endpoint, and not RDS
+Proxy; on Cloud SQL port 5432, and with Managed Connection Pooling neither port 6432 nor the Auth Proxy; on Supabase
+``db.<project>.supabase.co:5432``; on Neon the host without ``-pooler``. Neon's proxy replaces process ids, so even its
+direct address counts as a pooler.
 """
 
 from __future__ import annotations
