@@ -4,6 +4,9 @@ Citus commits in two phases only if a transaction writes to tables that it manag
 the table of keys, which has two levels of partitions. So a view's write on one worker would commit first, and stay if
 the coordinator died before it committed the record. The triggers here add a write that Citus counts: they delete from
 an empty table that it manages on the coordinator. A table without such a trigger is called *unguarded*.
+
+Both layouts were tested on Citus 13.2.2 and PostgreSQL 15 with two workers, also with the coordinator killed during
+COMMIT. Citus calls ``recover_prepared_transactions()`` by itself only once a minute.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 It writes through the ORM, like its base class. It cannot use the SQL functions of ``PostgresStore``, because Citus
 refuses volatile functions in an UPDATE. It adds limits on waiting for locks, idle timeouts, and the renewal of leases.
+
+So each request takes more round trips than with partitions, and ``prune`` deletes expired rows.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A COMMIT becomes visible without the standby if its wait is cancelled, its connection is lost, or the server restarts. A
 standby receives commits in order, so one more COMMIT whose wait succeeds vouches for all before it.
+
+The setting ``synchronous_commit`` is read before the view runs, so a ``SET LOCAL`` in the view does not switch the wait
+off. Neon's storage appears as a synchronous standby, and is waited for too. RDS Proxy stops sharing a connection after
+this wait, because of ``set_config()``, as it does after a statement that records a response above 16 kB.
 """
 
 from __future__ import annotations

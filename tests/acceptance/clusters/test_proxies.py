@@ -39,13 +39,13 @@ def upstreams(django_db_setup, arrivals):
 
 def configure_nginx(folder):
     paths = "".join(f"{each}_temp_path {folder};" for each in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    recipe = find_recipe("proxies.md", "upstream", language="nginx")
+    recipe = find_recipe("failover.md", "upstream", language="nginx")
     text = f"daemon off; master_process off; pid {folder}/pid; events {{}} http {{ access_log off; {paths} {recipe} }}"
     return text, ["-e", "stderr", "-c"]
 
 
 def configure_haproxy(folder):
-    return "global\n    maxconn 20\n" + find_recipe("proxies.md", "retry-on", language="text"), ["-db", "-f"]
+    return "global\n    maxconn 20\n" + find_recipe("failover.md", "retry-on", language="text"), ["-db", "-f"]
 
 
 PROXIES = {"nginx": configure_nginx, "haproxy": configure_haproxy}
