@@ -1,4 +1,7 @@
-"""The module ``logging`` has no way to exempt a logger from ``disable_existing_loggers``."""
+"""The module ``logging`` has no way to exempt a logger from ``disable_existing_loggers``.
+
+So a project silences this package's logger by raising its level.
+"""
 
 from __future__ import annotations
 

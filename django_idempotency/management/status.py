@@ -4,6 +4,8 @@ It ends with status 3 if somebody has to act: keys keep failing, partitions run 
 review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right or an
 encryption key is missing, or the database is read-only. Each fault comes with what to do about it. Signs of broken
 clients do not change the status. manage.py check --database finds the same faults, and all others.
+
+With --json, the unfinished records are in the fields unfinished, trend, headlines and notices, with times in seconds.
 """
 
 from __future__ import annotations

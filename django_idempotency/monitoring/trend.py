@@ -1,6 +1,9 @@
 """Find out whether the backlog, the interrupted requests that wait for a retry or a sweep, grows or drains.
 
 Sweepers record its size about once a minute. Each such number is a *reading*.
+
+A trend covers the whole database, and at most the last ten minutes. There is one only while sweeps run and the setting
+COUNTS is on.
 """
 
 from __future__ import annotations

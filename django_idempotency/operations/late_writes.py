@@ -1,6 +1,10 @@
 """Report a view that has an effect after its operation has returned, because a sweeper would skip it.
 
 The server is not asked what has been written. That would take a query, and blame a stored function that only reads.
+
+Each process logs the warning once for each view and its first such table. Writes to every database count, except those
+to sessions, to Django's database cache and to this package's tables, and those of the operation's ``on_commit`` hooks.
+Neither do the writes of middleware and of the REST framework's ``finalize_response``, which also run for a replay.
 """
 
 from __future__ import annotations

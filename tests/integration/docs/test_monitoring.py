@@ -16,7 +16,7 @@ from django_idempotency.monitoring import prometheus
 from tests.support.repository.walkthrough import REPOSITORY
 
 FOLDER = REPOSITORY / "docs/monitoring"
-MANUAL = "https://docs.example.com/how-to/alerts.html"
+MANUAL = "https://docs.example.com/"
 LABELS = {"endpoint", "outcome", "database", "le", "operation", "system", "cause"}
 
 pytestmark = pytest.mark.full
@@ -67,10 +67,14 @@ def test_every_metric_label_and_outcome_exists_and_every_metric_can_be_seen(
 def test_an_alert_says_what_why_and_where_to_go(rules: list[dict[str, Any]]) -> None:
     for rule in rules:
         assert rule["labels"]["severity"] in ("page", "ticket"), rule
-        assert set(rule["annotations"]) == {"summary", "why", "runbook_url"}, rule
-        assert rule["annotations"]["runbook_url"] == f"{MANUAL}#{rule['alert'].lower()}"
-    runbook = (REPOSITORY / "docs/how-to/alerts.md").read_text(encoding="utf-8")
-    assert re.findall(r"^### (Idempotency\w+)$", runbook, re.MULTILINE) == [rule["alert"] for rule in rules]
+        assert set(rule["annotations"]) == {"summary", "description", "why", "runbook_url"}, rule
+        link = rule["annotations"]["runbook_url"]
+        assert link.startswith(MANUAL), rule
+        page, anchor = link.removeprefix(MANUAL).split(".html#")
+        text = (REPOSITORY / f"docs/{page}.md").read_text(encoding="utf-8")
+        # Sphinx gives other anchors to headings with punctuation, or with a digit at their start.
+        headings = re.findall(r"^##+ ([A-Z][\w ]*)$", text, re.MULTILINE)
+        assert anchor in [heading.lower().replace(" ", "-") for heading in headings], link
 
 
 def test_panels_do_not_overlap_and_their_variables_are_declared(dashboard: dict[str, Any]) -> None:

@@ -310,7 +310,7 @@ class TestPastWhatTheProcessorRemembers:
 
 @pytest.mark.full
 class TestWithTheRunbookAlone:
-    """Nobody will find out by machine. What is known here is what docs/how-to/alerts.md leads to."""
+    """Nobody will find out by machine. What is known here is what docs/monitoring/alerts.yml leads to."""
 
     @staticmethod
     def command(*arguments):
