@@ -2,6 +2,9 @@
 
 A retry under one of these keys gets 410 response-not-stored. Requests in flight are not touched. If the command is
 interrupted, run it again. If the scope has no record and a similar one has, the command fails and names that one.
+
+Operations that ran without a key are stored under no caller: --scope nobody deletes their answers. The names of a
+record's steps stay until it is pruned, and the deleted bytes stay in the database's files until a vacuum.
 """
 
 from __future__ import annotations

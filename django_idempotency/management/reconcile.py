@@ -2,6 +2,15 @@
 
 The command looks for rows with the same natural key that are close in time, as the project's Reconciliations declare.
 It changes nothing, and ends with status 3 if it finds any.
+
+With --against, it compares a processor's export instead. Export the payments from Stripe, the payment accounting report
+or the settlement details from Adyen, the payments or a settlement from Mollie, the activity download from PayPal, and
+the transactions from Square. To compare the refunds or payouts of the last three, export them without any payment. A
+bank debit that has failed after its request succeeded is printed, but does not change the status.
+
+The payments of Stripe's Checkout and subscriptions have no derived key. Include the columns 'Checkout Session ID' and
+'Invoice ID' in the export, so that they are reported as not compared. To compare those of Checkout, run the command
+again, as with --column 'Checkout Session ID' --field bookshop.Payment.paid_by.
 """
 
 from __future__ import annotations

@@ -39,10 +39,17 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--column", metavar="NAME", help="the column of FILE, by heading or number from 1 (default: found by content)"
     )
     parser.add_argument(
-        "--step", action="append", metavar="NAME", help="the op.call that sent the derived keys; may be repeated"
+        "--step",
+        action="append",
+        metavar="NAME",
+        help="the op.call that sent the derived keys; may be repeated. DERIVED_KEY_NAMESPACE must have the value that "
+        "it had when they were sent",
     )
     parser.add_argument(
-        "--field", action="append", metavar="APP.MODEL.FIELD", help="where you store FILE's values; may be repeated"
+        "--field",
+        action="append",
+        metavar="APP.MODEL.FIELD",
+        help="where you store FILE's values; may be repeated. Without an index, the field's whole table is read",
     )
 
 

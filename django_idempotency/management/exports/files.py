@@ -1,4 +1,8 @@
-"""Decode a file that a processor or a spreadsheet has saved, and split it into cells, one row at a time."""
+"""Decode a file that a processor or a spreadsheet has saved, and split it into cells, one row at a time.
+
+The file may be in UTF-8, UTF-16 or Windows-1252, and must fit into memory. It is a list with one value on each line, or
+a table whose cells are separated by commas, semicolons, tabs or ``|``.
+"""
 
 from __future__ import annotations
 
