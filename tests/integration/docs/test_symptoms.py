@@ -28,6 +28,6 @@ def test_each_problem_on_the_page_of_symptoms_is_in_the_reference():
 
 
 def test_each_cause_of_an_endless_409_on_the_page_of_symptoms_exists():
-    named = set(re.findall(r"`([a-z_]+)`", section(PAGE, "409 does not end")))
+    named = set(re.findall(r"`([a-z_]+)`", section(PAGE, "Status 409 does not end")))
     assert named
     assert named <= {cause.value for cause in Cause}
