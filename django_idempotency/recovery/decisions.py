@@ -3,6 +3,11 @@
 ``seen`` is the version of the claim that the person was shown. If its owner, a sweeper or somebody else has touched the
 claim since, or a lease is live, the decision is refused. ``note`` is the caller's function that records who decided,
 and why. It runs in the transaction of the decision.
+
+If a person records the answer of a function under ``@once``, its next call returns that body, or raises ``Declined``
+for a status of 400 or more. A view that has its own ``body_codec`` and runs no operation cannot replay a recorded
+answer, which is stored without that codec. Its claim is to be released instead, once the request is known to have had
+no effect.
 """
 
 from __future__ import annotations

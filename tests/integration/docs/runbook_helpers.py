@@ -7,20 +7,28 @@ from io import StringIO
 from celery import shared_task
 from django.core import mail
 from django.core.management import call_command
+from django.db import transaction
 from rest_framework.test import APIClient
 
 from django_idempotency.outbox import stage
-from example_project.payments import orders, tasks
+from example_project.payments import orders
 from example_project.payments.factories import OrderFactory
-from example_project.payments.models import Order
+from example_project.payments.models import Order, Payment
 from tests.support.payments.card_payments import let_time_pass
-from tests.support.repository.recipes import find_recipe
 from tests.support.repository.walkthrough import REPOSITORY
 
 
 @shared_task
 def mail_result(order):
     mail.send_mail(Order.objects.get(pk=order).status, "", None, ["customer@example.com"])
+
+
+@transaction.atomic
+def reopen_and_tell(order, attempt):
+    deleted, _ = Payment.objects.filter(order=orders.lock(order), attempt=attempt, status="paying").delete()
+    if deleted:
+        stage(mail_result, str(order))
+    return {"status": "declined"}
 
 
 class Shop:
@@ -36,10 +44,7 @@ class Shop:
             stage(mail_result, str(order.pk))
 
         monkeypatch.setattr(orders, "_fulfil", fulfil_and_tell)
-        monkeypatch.setattr(tasks, "mail_result", mail_result, raising=False)
-        changed = dict(vars(orders))
-        exec(find_recipe("runbook.md", "# payments/orders.py"), changed)
-        monkeypatch.setattr(orders, "reopen", changed["reopen"])
+        monkeypatch.setattr(orders, "reopen", reopen_and_tell)
 
     def pay(self, card="good", *, key="first"):
         client = APIClient()
