@@ -1,6 +1,8 @@
 """Read and create the partitions of sealed records, one for each interval of their expiry.
 
 A partition is recognised by its bounds and its comment, never by its name.
+
+There is no default partition, because PostgreSQL cannot detach partitions concurrently from a table that has one.
 """
 
 from __future__ import annotations
