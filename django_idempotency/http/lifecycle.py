@@ -1,4 +1,13 @@
-"""The lifecycle of a request to a protected view, and the base class that connects a framework to it."""
+"""The lifecycle of a request to a protected view, and the base class that connects a framework to it.
+
+Code around the view, such as a middleware, does not share the view's transaction:
+
+- It cannot roll the view back for a dry run. Its locks and its ``SET LOCAL`` do not apply inside a view in LEASED mode,
+  or inside a phase.
+- It sees no exception after a deadlock or an outage of the database, but a 503 response. If it cleans up after
+  exceptions, it must also clean up after a 503.
+- If the process dies just after the commit, it never sees the first response, so its audit log may lack that attempt.
+"""
 
 from __future__ import annotations
 

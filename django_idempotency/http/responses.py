@@ -2,6 +2,9 @@
 
 Among its headers, a recorded response has *notes*: pseudo-headers such as ``:class``, which say how to rebuild the
 response, and are never sent.
+
+A replay lacks the attributes that the view has set on its response for a middleware. A replayed page also has the first
+nonce of django-csp, while its header gets a new one, so the browser blocks the page's scripts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Keep ``request.session`` correct after a rollback, a client's disconnect, or a duplicate request."""
+"""Keep ``request.session`` correct after a rollback, a client's disconnect, or a duplicate request.
+
+A duplicate loads the user and the session before it waits for the first request, so it does not see what that request
+changes in them. A project's middleware that saves these outdated copies overwrites those changes. If a view fails after
+``login()``, the old session cookie stays valid for the retry.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Record a streamed response. Up to ``max_response_bytes`` are read before the commit, and any rest after it."""
+"""Record a streamed response. Up to ``max_response_bytes`` are read before the commit, and any rest after it.
+
+What is read before the commit is kept in memory, and the remaining rows of an ``iterator()`` wait in a temporary file.
+If the process dies just after the commit, the rest of the generator never runs.
+"""
 
 from __future__ import annotations
 

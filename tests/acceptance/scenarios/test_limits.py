@@ -1,4 +1,4 @@
-"""The table of docs/reference/limits.md, under a cap on memory and processor time."""
+"""The limits on input in docs/explanation/limits.md, under a cap on memory and processor time."""
 
 import json
 import os
