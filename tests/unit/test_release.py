@@ -4,7 +4,6 @@ import ast
 import re
 from functools import cache
 from importlib import import_module
-from itertools import pairwise
 
 import pytest
 
@@ -88,26 +87,17 @@ def test_each_exception_that_the_docs_name_has_a_public_import():
         assert issubclass(getattr(module, name), Exception)
 
 
-def test_version_changelog_and_upgrade_guide_agree():
-    version = django_idempotency.__version__
+def test_version_and_changelog_agree():
     assert find_in("pyproject.toml", r'^\[tool\.hatch\.version\]\npath = "(.+)"') == ["django_idempotency/__init__.py"]
+    assert find_in("CHANGELOG.md", rf"^## ({VERSION}) - \d{{4}}-\d\d-\d\d$") == [django_idempotency.__version__]
 
+
+def test_the_changelog_says_how_to_deploy_from_the_last_release_and_names_only_releases_that_exist():
     # A release enters RELEASES only once it has a commit.
-    earlier = [release for release in reversed(RELEASES) if release != version]
-    assert find_in("CHANGELOG.md", rf"^## ({VERSION}) - \d{{4}}-\d\d-\d\d$") == [version, *earlier]
-    assert find_in("docs/how-to/upgrade.md", rf"^\| ({VERSION}) \|") == [version, *earlier]
-    assert find_in("docs/how-to/upgrade.md", rf"The present release is ({VERSION})") == [version]
-
-
-def test_the_guide_has_the_last_upgrade_step_and_the_changelog_each_older_one_under_its_release():
     earlier = [release for release in RELEASES if release != django_idempotency.__version__]
-    assert find_in("docs/how-to/upgrade.md", r"^## From (.+)$") == [earlier[-1]]
-
-    steps = {}
-    for section in read("CHANGELOG.md").split("\n## "):
-        for origin in re.findall(r"^### Upgrade from (.+)$", section, re.MULTILINE):
-            steps[origin] = section.split()[0]
-    assert steps == dict(pairwise(["before 0.1.0", *earlier]))
+    deploy = read("CHANGELOG.md").split("\n### Deploy\n")[1]
+    assert re.findall(rf"^\*\*From ({VERSION})", deploy, re.MULTILINE) == [earlier[-1]]
+    assert set(find_in("CHANGELOG.md", rf"From ({VERSION})")) <= set(earlier)
 
 
 def test_no_message_names_a_file_of_the_docs_which_the_wheel_lacks():

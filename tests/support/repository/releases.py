@@ -7,6 +7,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 
 # Oldest first. Programs that follow the docs of the latest must keep working.
+# Do not rely on the version that an early commit reports: it is 0.2.0 in release 0.3.0, and 0.1.0 in those before it.
 RELEASES = {
     "0.1.0": "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
     "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
@@ -23,13 +24,13 @@ LATEST_RELEASE = list(RELEASES.values())[-1]
 # For each format of the stored data, a commit that writes it. Several releases may share a format.
 # The records of each must open. Only workers of the latest release run beside today's.
 FORMATS = {
-    1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",
+    1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",  # It comes before 0.1.0.
     2: RELEASES["0.1.0"],
     3: RELEASES["0.2.0"],
     4: RELEASES["0.3.0"],
     5: RELEASES["0.4.0"],
     6: RELEASES["0.5.0"],
-    7: "e78c7191984999433ce4ad11d44a5988a4ac032a",
+    7: "e78c7191984999433ce4ad11d44a5988a4ac032a",  # It comes before 0.6.0, and reports the version 0.5.0.
 }
 
 
