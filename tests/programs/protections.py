@@ -80,6 +80,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "view needs a claim": (Edit("claims/claiming.py", "is Verdict.CLAIMED:", "is not Verdict.FOUND:"),),
     "intact transaction": (Edit("claims/transactional.py", "self._require_intact(result)", "pass"),),
+    # Its test fails only in LEASED mode. In ATOMIC mode, the claim's savepoint also keeps Django from committing.
     "pinned block": (
         Edit("internals/django/db.py", "    savepoints.append(None)\n", ""),
         Edit("internals/django/db.py", "savepoints[:-1]), Nesting(", "[*savepoints]), Nesting("),
@@ -312,9 +313,7 @@ def later_failure_without(protection: str) -> str | None:
     selection = (test.file, "-k", test.name)
     # On a machine that lacks what the test needs, its failure would say nothing about the protection.
     if first_failure(PROJECT, test.tier, *selection):
-        sys.exit(
-            f"{test.name} fails with the protection too. docs/project/tests.md says what the tier {test.tier} needs."
-        )
+        sys.exit(f"{test.name} fails with the protection too. docs/project/development.md says what its tier needs.")
     with copy_without(protection) as copy:
         return first_failure(copy, test.tier, *selection)
 

@@ -1,0 +1,1 @@
+"""The rules of ``core/`` and other pure functions, without a database."""

@@ -1,0 +1,1 @@
+"""The admin, forms, the script for clients and the demo's checkout, in Chromium."""

@@ -1,0 +1,1 @@
+"""Races between real processes and connections, arranged by handshakes instead of sleeping."""

@@ -1,6 +1,9 @@
 """Everything at once: workers that are killed and suspended, sessions that are ended, a card processor that fails and
 restarts, clients that keep coming back and some that give up, and meanwhile partitions that are made, expire and are
-dropped, and sweeps."""
+dropped, and sweeps.
+
+``SOAK_SECONDS=600 python -m pytest -s --tier=thorough tests/acceptance/crash/test_soak.py`` runs it for ten minutes.
+"""
 
 from __future__ import annotations
 

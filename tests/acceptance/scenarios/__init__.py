@@ -1,0 +1,1 @@
+"""One table of behaviours, for every kind of view."""

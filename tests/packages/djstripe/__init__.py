@@ -1,0 +1,1 @@
+"""The guide to Stripe Checkout beside dj-stripe: ``tox -e djstripe``."""

@@ -1,4 +1,8 @@
-"""Charges, refunds and transfers of the Stripe adapter: under gunicorn, through the real SDK, against a stand-in."""
+"""Charges, refunds and transfers of the Stripe adapter: under gunicorn, through the real SDK, against a stand-in.
+
+Each call meets a lost answer, a saved 500, a 429 and a killed worker, with webhooks that come early, late, twice and
+out of order.
+"""
 
 import json
 from datetime import timedelta

@@ -1,0 +1,1 @@
+"""The undocumented behaviour of other packages that ``internals/`` relies on."""

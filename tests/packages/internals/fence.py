@@ -4,6 +4,9 @@
 
 It reads the syntax, and knows no types. A name with a leading underscore is foreign unless the package defines it.
 An undocumented name without one is only found if it is listed here, so add each that internals/ begins to use.
+
+A few such names are used directly, such as ``in_atomic_block``, ``wrap_database_errors``, Django's ``on_commit`` tuples
+and Prometheus's ``ValueClass``.
 """
 
 import ast

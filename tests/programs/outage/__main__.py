@@ -179,7 +179,7 @@ def main():
     if arguments.payments < FEWEST_PAYMENTS:
         parser.error(f"--payments must be at least {FEWEST_PAYMENTS}.")
     if missing := [program for program in PROGRAMS if not shutil.which(program, path=PATH)]:
-        parser.error(f"Not installed: {', '.join(missing)}. docs/project/tests.md names the packages.")
+        parser.error(f"Not installed: {', '.join(missing)}. docs/project/development.md names the packages.")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Not in TMPDIR: the user of Redis must reach it.
     folder = Path(tempfile.mkdtemp(prefix="idempotency-outage-", dir="/tmp"))

@@ -130,7 +130,7 @@ def main():
     parser.add_argument("--unprotected", action="store_true", help="without keys and outbox, to see it fail")
     arguments = parser.parse_args()
     if missing := [program for program in PROGRAMS if not shutil.which(program, path=PATH)]:
-        parser.error(f"Not installed: {', '.join(missing)}. docs/project/tests.md names the packages.")
+        parser.error(f"Not installed: {', '.join(missing)}. docs/project/development.md names the packages.")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Not in TMPDIR: the servers' user must reach it, and the path of a socket must be short.
     folder = Path(tempfile.mkdtemp(prefix="idempotency-soak-", dir="/tmp"))
