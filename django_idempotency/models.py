@@ -1,4 +1,8 @@
-"""The tables: keys, deadlines, staged tasks, counts of outcomes, and ages of the oldest claims in flight."""
+"""The tables: keys, deadlines, staged tasks, counts of outcomes, and ages of the oldest claims in flight.
+
+The key and the fingerprint of a record have no index. A request finds its record by the primary key. Only a person
+searches by these columns, and rarely, but each request would pay for writing to the indexes.
+"""
 
 from __future__ import annotations
 

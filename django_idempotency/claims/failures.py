@@ -4,6 +4,13 @@ This module only decides. ``transactional.py`` gathers the facts and carries the
 turns into a response does not come here, because it always releases the key.
 
 A *refusal* is a response such as 400, by which the view rejects the request without having crashed.
+
+A refusal after a write is recorded with that write. A rollback would undo a count of wrong codes, and a release without
+a rollback would let the retry write again.
+
+After a deadlock or a serialization failure, the client gets 503 and retries, even if the view has caught the error and
+returned 400. The package does not run the view again by itself, because that would repeat the view's calls to other
+systems, which no rollback undoes.
 """
 
 from __future__ import annotations

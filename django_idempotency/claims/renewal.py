@@ -3,6 +3,9 @@
 A lease is the time for which a committed claim keeps other attempts out. Its *owner* is the request that made the
 claim. So that an owner that hangs does not keep its key for ever, renewal stops after the setting RENEWAL_CAP, unless
 the owner has a transaction open. Starting a thread for each request would take 119 µs; registering here takes 0.8 µs.
+
+If RENEWAL_CAP also applied while a transaction is open, slow work would lose its lease in each attempt, and never
+finish.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Canonical JSON: one text for each value, so that a retry may reorder the members of its body or change its spacing.
 
 Stored fingerprints are hashes of these texts, so the way in which they are written must not change.
+
+Comparing raw bytes would be too strict. Comparing what the view's parser returns would be too lax, because that parser
+rounds numbers, so two different amounts could look equal.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""The scope of a key: the principal that owns it, and the endpoint that it was sent to."""
+"""The scope of a key: the principal that owns it, and the endpoint that it was sent to.
+
+Callers who share a scope can get each other's responses, by sending the same key and request. So no default scope is
+"everyone", or an IP address: everybody in an office shares one, and a client can forge ``X-Forwarded-For``.
+
+The path is no part of the scope, because a retry at another address of the same view would find no record, and run
+again.
+"""
 
 from __future__ import annotations
 

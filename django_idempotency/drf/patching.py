@@ -1,4 +1,8 @@
-"""Patch a view instance for one request, because the REST framework has no hook between ``initial`` and the handler."""
+"""Patch a view instance for one request, because the REST framework has no hook between ``initial`` and the handler.
+
+A copy of the REST framework's ``dispatch`` would need no patch, but it would skip the ``dispatch`` of other base
+classes, such as ``LoginRequiredMixin``.
+"""
 
 from __future__ import annotations
 

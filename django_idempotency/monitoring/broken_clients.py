@@ -2,6 +2,9 @@
 
 Such a client leaves equal requests under different keys, seconds apart. The latest records are searched for those only
 when somebody asks, in ``status`` or on the dashboard, so requests are not slowed down.
+
+Watching requests in memory would not work, because a client's attempts go to different processes, and each process sees
+too few of them.
 """
 
 from __future__ import annotations

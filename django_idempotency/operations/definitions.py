@@ -93,7 +93,7 @@ class CallOptions:
         """How long after its first attempt a call may be sent again: three quarters of the retention.
 
         If the other system has forgotten the key, sending it again has a second effect. The last quarter is for a
-        person who decides.
+        person who decides, and a margin: clocks differ, and vendors state their retention only roughly.
         """
         return self.retention * 3 / 4
 

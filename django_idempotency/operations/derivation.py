@@ -1,4 +1,8 @@
-"""Derive the keys that an operation sends to other systems. Each attempt at a step sends the same key."""
+"""Derive the keys that an operation sends to other systems. Each attempt at a step sends the same key.
+
+The recipe is fixed, and not random, so that another service can compute the same value. The client's key alone would
+not serve, because two clients may choose the same key.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ A second run, by a retry or a sweeper, takes the same way. Recorded steps return
 goes on from the first step that is not recorded.
 
 A run is *compensating* if it runs the operation's ``void``, the function that reverses a call with an unknown outcome.
+
+The function runs again from its top because the alternatives are worse. A declared list of steps would need its own
+language for loops and branches, and the pickled state of a function would not survive a deployment.
 """
 
 from __future__ import annotations

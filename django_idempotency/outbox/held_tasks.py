@@ -2,6 +2,9 @@
 
 Each is a hook of ``on_commit``, so that Django drops it with a savepoint that is rolled back. Their rows are written
 together, just before the COMMIT: the call may come from an event loop, or in a transaction that is broken.
+
+A message has a row, and not only a hook in memory, because the client would otherwise get its 201 while the broker is
+down, and the task would be lost. Each is marked by itself before it is sent, so that a crash leaves only one in doubt.
 """
 
 from __future__ import annotations

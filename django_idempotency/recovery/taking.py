@@ -2,6 +2,9 @@
 
 A claim is *urgent* if its call has never been executed, because it then counts as declined after ``give_up_after``.
 Urgent claims are taken first, beginning with the nearest deadline.
+
+A sweeper takes a claim over as a retry does. With a lock on the row, it would have to keep a transaction open until the
+other system responds.
 """
 
 from __future__ import annotations

@@ -12,6 +12,10 @@ these values from the stored columns, also for an encrypted row, which keeps an 
     In seconds since the epoch. It lacks the setting STALE_AFTER, which an index cannot know.
 ``call_key``
     The derived key of the last step that is not done.
+
+The values are expressions, and not new columns, because workers of the previous release would not fill new columns
+during a deployment. On PostgreSQL the indexes are partial, so a request in ATOMIC mode does not write to them. MySQL
+and MariaDB have no partial indexes, so each record adds an empty entry there.
 """
 
 from __future__ import annotations

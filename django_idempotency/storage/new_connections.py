@@ -9,6 +9,8 @@ A new server process also pays for the first use of each cast and operator. That
 
 A *message* is several statements that are sent in one round trip. A claim is one: search for a record, insert the claim
 if there is none, and search again. ``Extras`` names what else is sent with it, such as the view's savepoint.
+
+Persistent connections, Django's pool and PgBouncer always use the functions, which are faster once they are compiled.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ faster.
 
 ``Store`` in ``base`` documents the methods. ``silence`` is the idle timeout of the view's transaction. The SQL
 ``PRIMARY`` identifies the server if its commits wait for a standby, and is added to queries that are sent anyway.
+
+The names of the functions have versions, because workers of two releases run side by side during a deployment. The
+functions keep no state in the session, so they work behind a pooler.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ claim commits them together with its seal, and then opens empty blocks for Djang
 
 A *request atomic* is the ``Atomic`` object that Django has entered for one database. ``RequestTransactions`` documents
 the methods.
+
+The view does not get a separate transaction, because it would lose what a decorator has chosen by ``SET LOCAL``, such
+as the tenant.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A partition is marked by a comment, detached, and then dropped. An interrupted DETACH leaves it *pending*, and the next
 *pruner*, a process that runs this, goes on from there. ``rules`` decides which partitions go.
+
+An expired record leaves nothing behind. A marker could refuse a late retry, but a longer retention also keeps that
+retry from running, and gives the client its response as well.
 """
 
 from __future__ import annotations
