@@ -10,16 +10,19 @@ from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.storage.ages import claims_in_flight
 from tests.support.databases.reviews import in_review
 
-from .dashboard_helpers import PAGE, PAY, REFUND, SCREENSHOTS, size_of_png
+from .dashboard_helpers import PAGE, SCREENSHOTS, size_of_png
+
+SHIP, RECALL = "shop.views.OrderViewSet:ship:POST", "shop.views.OrderViewSet:recall:POST"
 
 
 @pytest.fixture(scope="module")
 def outage(filled):
     claims_in_flight("default").filter(lease_expires_at__lt=timezone.now()).delete()
-    reason = Reason("the call 'refund' got no answer, and may not be sent again", Cause.CANNOT_RESEND)
-    in_review("shop.refund", endpoint=REFUND, held_reason=reason, age=timedelta(hours=2))
+    reason = Reason("the call 'recall' got no answer, and may not be sent again", Cause.CANNOT_RESEND)
+    in_review("shop.recall", "warehouse", endpoint=RECALL, held_reason=reason, age=timedelta(hours=2))
     for minutes in range(13, 25):
-        in_review(cause=Cause.NO_ANSWER, endpoint=PAY, sweep_after=timezone.now(), age=timedelta(minutes=minutes))
+        age = timedelta(minutes=minutes)
+        in_review("shop.ship", "warehouse", Cause.NO_ANSWER, endpoint=SHIP, sweep_after=timezone.now(), age=age)
 
 
 @pytest.mark.django_db
@@ -28,7 +31,7 @@ def test_the_readme_shows_the_dashboard_in_an_outage(outage, browser, tmp_path):
     taken = published if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / published.name
     browser.resize(1100, 900)
     browser.open(PAGE)
-    assert "12 requests are waiting for bank" in browser.one("#content").text
+    assert "12 requests are waiting for warehouse" in browser.one("#content").text
     assert not browser.all("#trend"), "no sweep has counted the backlog, so nothing is said of its trend"
     browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
     browser.picture(taken, height=650)

@@ -16,7 +16,7 @@ from django_idempotency import IdempotencyError, functions
 from django_idempotency.recovery.sweeping import load_operations
 from django_idempotency.testing import recover_operations
 from tests.support.repository.recipes import find_recipe, run_recipe
-from tests.support.repository.walkthrough import REPOSITORY, Walkthrough, blocks_of
+from tests.support.repository.walkthrough import REPOSITORY, Walkthrough
 
 README = "../../README.md"
 
@@ -34,8 +34,8 @@ def test_the_settings_of_the_readme_install_the_app():
 
 @pytest.mark.django_db
 def test_the_viewset_of_the_readme_acts_once_for_a_key_and_admits_old_clients_on_request(settings):
-    recipe = run_recipe(README, "# views.py", Charge=Group, ChargeSerializer=GroupSerializer)
-    view = recipe.ChargeViewSet.as_view({"post": "create"})
+    recipe = run_recipe(README, "# views.py", Order=Group, OrderSerializer=GroupSerializer)
+    view = recipe.OrderViewSet.as_view({"post": "create"})
     user = User.objects.create(username="ann")
 
     def post(name, headers):
@@ -60,10 +60,10 @@ def send_errors_as_422(exception, context):
 @pytest.mark.django_db
 @pytest.mark.parametrize(("refusal", "statuses"), [("raised", [422, 201]), (422, [422, 422]), (402, [402, 402])])
 def test_without_a_write_a_returned_refusal_is_final_and_a_raised_validation_error_is_not(refusal, statuses):
-    recipe = run_recipe(README, "# views.py", Charge=Group, ChargeSerializer=GroupSerializer)
+    recipe = run_recipe(README, "# views.py", Order=Group, OrderSerializer=GroupSerializer)
     user = User.objects.create(username="ann")
 
-    class Charges(recipe.ChargeViewSet):
+    class Orders(recipe.OrderViewSet):
         funds = 0
 
         def get_exception_handler(self):
@@ -79,10 +79,10 @@ def test_without_a_write_a_returned_refusal_is_final_and_a_raised_validation_err
     def post():
         request = APIRequestFactory().post("/", {"name": "tea"}, format="json", headers={"Idempotency-Key": "one"})
         force_authenticate(request, user)
-        return Charges.as_view({"post": "create"})(request).status_code
+        return Orders.as_view({"post": "create"})(request).status_code
 
     first = post()
-    Charges.funds = 100
+    Orders.funds = 100
     assert [first, post()] == statuses
 
 
@@ -123,21 +123,21 @@ INSTALLED_APPS += ["shop"]
 from django.db import models
 
 
-class Charge(models.Model):
-    amount = models.PositiveIntegerField()
+class Order(models.Model):
+    product = models.CharField(max_length=100)
 ```
 
 ```python
 # shop/views.py
 from rest_framework import serializers
 
-from .models import Charge
+from .models import Order
 
 
-class ChargeSerializer(serializers.ModelSerializer):
+class OrderSerializer(serializers.ModelSerializer):
     class Meta:
-        model = Charge
-        fields = ["id", "amount"]
+        model = Order
+        fields = ["id", "product"]
 
 
 {views}```
@@ -146,9 +146,9 @@ class ChargeSerializer(serializers.ModelSerializer):
 # shop/urls.py
 from django.urls import path
 
-from .views import ChargeViewSet
+from .views import OrderViewSet
 
-urlpatterns = [path("charges/", ChargeViewSet.as_view({{"get": "list", "post": "create"}}))]
+urlpatterns = [path("orders/", OrderViewSet.as_view({{"get": "list", "post": "create"}}))]
 ```
 
 ```sh
@@ -162,7 +162,7 @@ python manage.py runserver
 ```
 
 ```sh
-curl -i -u ann:secret http://127.0.0.1:8000/charges/ -H 'Accept: text/html'
+curl -i -u ann:secret http://127.0.0.1:8000/orders/ -H 'Accept: text/html'
 ```
 
 ```text
@@ -172,14 +172,13 @@ HTTP/1.1 200 OK
 
 
 def find_exchanges(page):
-    """Return each command of the page's first block, with the answer that is printed below it."""
-    first = blocks_of((REPOSITORY / "docs/how-to" / page).read_text(encoding="utf-8"))[0]
-    exchanges = first.text.replace("\\\n", "").split("$ ")[1:]
+    """Return each command of the page's console, with the answer that is printed below it."""
+    exchanges = find_recipe(page, "$ curl", language="console").replace("\\\n", "").split("$ ")[1:]
     return [exchange.split("\n", 1) for exchange in exchanges]
 
 
 @pytest.mark.parametrize("page", [README, "../index.md"])
-def test_a_first_page_begins_with_two_equal_requests_of_which_the_second_is_replayed(page):
+def test_a_first_page_shows_two_equal_requests_of_which_the_second_is_replayed(page):
     (request, answer), (retry, replay) = find_exchanges(page)
     assert retry == request
     assert replay != answer

@@ -23,6 +23,8 @@ def main(arguments: list[str]) -> None:
     given = parser.parse_args(arguments)
     url = urlsplit(given.url)
     headers = dict(header.split(": ", 1) for header in given.header)
+    if given.data is not None:
+        headers.setdefault("Content-Type", "application/x-www-form-urlencoded")
     if given.user:
         headers["Authorization"] = f"Basic {base64.b64encode(given.user.encode()).decode()}"
     method = given.request or ("GET" if given.data is None else "POST")
