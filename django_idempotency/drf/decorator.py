@@ -41,6 +41,10 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     Put it on a method of a view with :class:`IdempotencyMixin`, above or below ``@action``, or above ``@api_view``.
     Anywhere else, the handler raises ``ImproperlyConfigured`` instead of running.
 
+    It protects every unsafe method that leads to the handler, such as both of an action for POST and DELETE. It applies
+    only to the function directly below it. So decorate a subclass's override too, and your own ``partial_update`` or
+    ``post``, even if that calls a decorated method.
+
     :param target: an :class:`IdempotencyPolicy`, or the handler if the decorator has no arguments.
     :param fields: fields of the policy. They replace those of ``target``, and those of the view's
         ``idempotency_policy``.

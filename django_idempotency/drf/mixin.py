@@ -30,6 +30,10 @@ from .schema import show_contract
 
 # No docstring: drf-spectacular would publish it as the description of every endpoint. The text is in
 # docs/reference/api.md.
+#
+# The view's finalize_response() runs for the first response and for a replay, and is the last place where a project can
+# change response.data. To deny a replay there, raise Django's PermissionDenied, which gives 403. The REST framework's
+# class of that name gives 500, because its exception handler does not cover that method. Returning a 403 has no effect.
 class IdempotencyMixin(Hooks):
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)

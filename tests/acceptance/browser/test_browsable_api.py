@@ -18,7 +18,7 @@ from .form_helpers import closed_gate
 def opened(django_db_setup, django_db_blocker, tmp_path_factory):
     template = tmp_path_factory.mktemp("templates") / "rest_framework/api.html"
     template.parent.mkdir()
-    template.write_text(find_recipe("../reference/views.md", "idempotency_browsable_api", language="django"))
+    template.write_text(find_recipe("views.md", "idempotency_browsable_api", language="django"))
     environment = {
         "DJANGO_SETTINGS_MODULE": "tests.support.sites.browsable_settings",
         "IDEMPOTENCY_MAX_WAIT": "30",

@@ -1,4 +1,4 @@
-"""What the guide to views and their reference say happens, with the guide's viewset as it is printed there."""
+"""What the guide to views and the docstrings say happens, with the guide's viewset as it is printed there."""
 
 from smtplib import SMTPException
 
