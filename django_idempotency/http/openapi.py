@@ -1,4 +1,14 @@
-"""Describe the contract of a protected endpoint in OpenAPI: the key that a client sends, and what it may get back."""
+"""Describe the contract of a protected endpoint in OpenAPI: the key that a client sends, and what it may get back.
+
+A view or a proxy may send the same statuses as this package, so the problem document is listed second. Before it comes
+the body that the project has declared, or else ``application/json`` without a schema. openapi-python-client parses a
+response by the first of the two. Without a declared body it parses nothing, so its caller reads ``status_code`` and
+``content`` from ``sync_detailed()``. ``raise_on_unexpected_status`` does not raise, because the status is listed.
+
+If only this package sends a status, a hook of the project can delete that ``application/json``, as
+``declare_only_problems`` does in the tests. The client then returns a problem as an object, and raises an exception for
+any other body, such as a proxy's page for 503.
+"""
 
 from __future__ import annotations
 

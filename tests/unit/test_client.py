@@ -14,7 +14,7 @@ from httpx_retries import RetryTransport, aretry_request, retry_request
 
 from django_idempotency.client import keyed
 from django_idempotency.core.errors import MalformedKey
-from tests.support.repository.recipes import run_recipe
+from example_project import requests_client
 
 KEY = UUID("c4ca4238-a0b9-4382-8dcc-509a6f75849b")
 
@@ -83,10 +83,10 @@ def test_httpx_backs_off_with_jitter_until_the_deadline(waits):
 
 
 def test_the_recipe_for_requests_backs_off_with_jitter_until_the_deadline(waits):
-    recipe, outage = run_recipe("../reference/clients.md", "import requests\n"), requests.Response()
+    session, outage = requests.Session(), requests.Response()
     outage.status_code, outage.headers["Retry-After"] = 503, "1"
-    recipe.session.send = lambda *_, **__: outage
-    assert recipe.request("POST", "http://127.0.0.1/", {}, KEY) is outage
+    session.send = lambda *_, **__: outage
+    assert requests_client.request(session, "POST", "http://127.0.0.1/", {}, KEY) is outage
     assert_backs_off_for_two_minutes(waits)
 
 
@@ -120,7 +120,7 @@ def test_a_500_is_repeated_unless_it_is_a_problem_without_retry_after(waits):
 def test_both_clients_repeat_each_unsafe_method_after_the_error_of_a_gateway(waits, method, status, last):
     response, _ = send(httpx.Response(status), httpx.Response(200), method=method, **keyed(KEY))
     assert response.status_code == last
-    recipe, statuses = run_recipe("../reference/clients.md", "import requests\n"), iter([status, 200])
+    session, statuses = requests.Session(), iter([status, 200])
 
     def answer(request, **_):
         assert (request.method, request.body) == (method, b"[1]")
@@ -128,8 +128,8 @@ def test_both_clients_repeat_each_unsafe_method_after_the_error_of_a_gateway(wai
         response.status_code = next(statuses)
         return response
 
-    recipe.session.send = answer
-    assert recipe.request(method, "http://127.0.0.1/", [1], KEY).status_code == last
+    session.send = answer
+    assert requests_client.request(session, method, "http://127.0.0.1/", [1], KEY).status_code == last
 
 
 class FailsOnce(httpx.BaseTransport, httpx.AsyncBaseTransport):

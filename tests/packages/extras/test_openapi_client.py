@@ -26,7 +26,6 @@ from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from django_idempotency.ninja import idempotent
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.repository.recipes import run_recipe
 
 pytestmark = [
     pytest.mark.skipif(sys.version_info < (3, 11), reason="openapi-python-client needs Python 3.11."),
@@ -184,22 +183,35 @@ def test_a_generated_client_gets_each_status_as_without_protection(
             assert json.loads(refused.content)["type"].endswith("key-reused")
 
 
-def build_drf_with_only_problems(recipe, monkeypatch):
-    monkeypatch.setitem(sys.modules, "shop.schema", recipe)
-    with patched_settings(run_recipe("../reference/openapi.md", "POSTPROCESSING_HOOKS").SPECTACULAR_SETTINGS):
+def declare_only_problems(result, **kwargs):
+    for operations in result["paths"].values():
+        for operation in operations.values():
+            for status, response in operation["responses"].items():
+                content = response.get("content", {})
+                if str(status) in ("409", "410", "503") and content.get("application/json") == {}:
+                    del content["application/json"]
+    return result
+
+
+def build_drf_with_only_problems():
+    hooks = ["drf_spectacular.hooks.postprocess_schema_enums", f"{__name__}.declare_only_problems"]
+    with patched_settings({"POSTPROCESSING_HOOKS": hooks}):
         return build_drf()
 
 
-def build_ninja_with_only_problems(recipe, monkeypatch):
-    names = {"NinjaAPI": NinjaAPI, "declare_only_problems": recipe.declare_only_problems}
-    return build_ninja(run_recipe("../reference/openapi.md", "class ShopAPI", **names).ShopAPI)
+def build_ninja_with_only_problems():
+    class ShopAPI(NinjaAPI):
+        def get_openapi_schema(self, **kwargs):
+            return declare_only_problems(super().get_openapi_schema(**kwargs))
+
+    return build_ninja(ShopAPI)
 
 
 @pytest.mark.parametrize("build", [build_drf_with_only_problems, build_ninja_with_only_problems], ids=["drf", "ninja"])
 def test_a_project_can_declare_the_problem_document_as_the_only_body(generate_client, monkeypatch, build):
     problem = {"type": "/problems#in-progress", "title": "In progress", "status": 409, "detail": "Try again."}
     monkeypatch.setitem(BODIES, "problem", (json.dumps(problem), "application/problem+json"))
-    patterns, schema = build(run_recipe("../reference/openapi.md", "def declare_only_problems"), monkeypatch)
+    patterns, schema = build()
     responses = schema["paths"]["/protected_nothing"]["patch"]["responses"]
     only = [int(status) for status, each in responses.items() if [*each["content"]] == ["application/problem+json"]]
     assert sorted(only) == [409, 410, 503]
