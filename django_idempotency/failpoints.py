@@ -3,6 +3,8 @@
 ``IDEMPOTENCY_FAILPOINTS="before_seal:kill@/tmp/once,after_claim:wait@/tmp/here"`` sets them. With ``@path``, kill, stop
 and raise act only in the first process that reaches them. So the worker that replaces a killed one survives. The action
 wait creates the file ``<path>.reached``, and pauses until the test creates ``<path>.go``.
+
+The action kill sends SIGKILL to the process, stop sends SIGSTOP, and raise raises ``FailpointReached``.
 """
 
 from __future__ import annotations
@@ -37,6 +39,8 @@ OF_AN_OPERATION = (
 """A step can be named as well, such as before_call/authorise."""
 
 OF_A_TASK = ("before_hooks", "before_sent", "after_sent")
+"""before_hooks lies between a COMMIT and its ``on_commit`` hooks, and after_commit after those hooks. At before_sent, a
+held message is marked as taken, but not yet sent."""
 
 OF_A_SWEEPER = ("after_taken", "after_looked_up")
 

@@ -1,30 +1,34 @@
-"""The code that the guide for tests shows whole, run as it is printed there."""
+"""The tests that the guide for tests shows, run as they are printed there. A group stands for an order."""
 
-from __future__ import annotations
+from uuid import uuid4
 
 import pytest
+from django.contrib.auth.models import Group
+from django.urls import path
+from rest_framework.response import Response
+from rest_framework.views import APIView
 
-# What the guide shows begins here.
-from django.test import TransactionTestCase
+from django_idempotency.drf import IdempotencyMixin
+from tests.support.repository.recipes import run_recipe
 
-from django_idempotency.testing import RetrySafety
-from example_project.payments.factories import AccountFactory
-from example_project.payments.models import Charge
-
-
-def test_charging_is_safe_to_retry(retry_safety):
-    account = AccountFactory(funds=100_00)
-    body = {"account": account.pk, "amount": 42_00, "currency": "EUR"}
-    retry_safety.check("/api/charges/", body, user=account.owner, effects=Charge.objects.count)
+pytest_plugins = run_recipe("testing.md", "pytest_plugins").pytest_plugins
+pytestmark = [pytest.mark.usefixtures("own_flush"), pytest.mark.urls(__name__)]
 
 
-class ChargeTests(TransactionTestCase):
-    def test_charging_is_safe_to_retry(self):
-        account = AccountFactory(funds=100_00)
-        body = {"account": account.pk, "amount": 42_00, "currency": "EUR"}
-        RetrySafety().check("/api/charges/", body, user=account.owner, effects=Charge.objects.count)
+class Orders(IdempotencyMixin, APIView):
+    def post(self, request):
+        order = Group.objects.create(name=f"{request.data['product']} {uuid4()}")
+        return Response({"id": order.pk}, status=201)
 
 
-# And here it ends.
-pytest_plugins = ["django_idempotency.testing.fixtures"]
-pytestmark = pytest.mark.usefixtures("own_flush")
+urlpatterns = [path("api/orders/", Orders.as_view())]
+
+guide = run_recipe("testing.md", "class OrderTests", Order=Group)
+
+
+def test_ordering_is_safe_to_retry(retry_safety):
+    guide.test_ordering_is_safe_to_retry(retry_safety)
+
+
+class OrderTests(guide.OrderTests):
+    pass
