@@ -66,6 +66,9 @@ def _keeps_rows(scheduler: object) -> bool:
 def _update_rows(scheduler: Any, automatic: Schedule, *, is_wanted: bool) -> None:
     """Add or delete our rows in django-celery-beat's table, where they stay when beat stops.
 
+    A row of the project for any of the jobs, even a disabled one, keeps ours from being added. Ours are deleted once
+    the project's code schedules one of the jobs, or declines them.
+
     This reads the table, because ``scheduler.schedule`` lacks the rows that are disabled or not due soon.
     """
     rows = import_string("django_celery_beat.models.PeriodicTask").objects.filter(task__startswith=_PREFIX)
