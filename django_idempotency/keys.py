@@ -63,7 +63,10 @@ def from_header(name: str) -> KeyFinder:
 
 
 def from_body(field: str) -> KeyFinder:
-    """Find the key in a field of a JSON document or a form, such as ``id``, ``event.id`` or ``events.0.id``."""
+    """Find the key in a field of a JSON document or a form, such as ``id``, ``event.id`` or ``events.0.id``.
+
+    A number selects an element of a list. Use one only if the list always has exactly one event.
+    """
     path = re.sub(r"\[(\d+)\]", r".\1", field).removeprefix(".").split(".")  # also events[0].id
 
     def find(request: Any) -> object:

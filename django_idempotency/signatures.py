@@ -122,7 +122,11 @@ class _Signature(ABC):
 
 
 class GitHubSignature(_Signature):
-    """Checks ``X-Hub-Signature-256``, which signs the body."""
+    """Checks ``X-Hub-Signature-256``, which signs the body.
+
+    In the webhook's settings, choose the content type ``application/json``. GitHub repeats a failed delivery only if
+    you ask for that, there or through its API.
+    """
 
     _header_names = ("X-Hub-Signature-256",)
     _right_secret = "the secret that was entered in the settings of the webhook"  # noqa: S105

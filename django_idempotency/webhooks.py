@@ -15,7 +15,7 @@ from .core.policy import IdempotencyPolicy, PolicyError, build_policy, text
 __all__ = ["webhook_policy"]
 
 _RETENTION = timedelta(days=4)
-"""Stripe and GitHub deliver an event again for three days."""
+"""Stripe and GitHub deliver an event again for three days. A person can resend one of Stripe for a month."""
 
 _ELSEWHERE = "elsewhere"
 """As ``verify``, this says that the project checks the sender before the policy applies."""
@@ -25,6 +25,24 @@ def webhook_policy(
     provider: str | Callable[[Any], str | None], *, hook: Callable[[Any], object] | None = None, **fields: Any
 ) -> IdempotencyPolicy:
     """Return a policy that recognises a repeated event by its id, ignores its body, and records only successes.
+
+    With a ``verify``, the view is exempt from CSRF protection and from ``LoginRequiredMiddleware``, and accepts only
+    POST unless you pass ``methods``. With ``verify="elsewhere"``, it has neither exemption.
+
+    - If each tenant has its own secret, look it up for each request:
+      ``verify=lambda request: StripeSignature(secret_of(request))(request)``.
+    - If the provider first tests the URL by GET, write a class-based view, protect only its ``post``, and apply
+      ``csrf_exempt`` yourself.
+    - In the REST framework, set the policy as the view's ``idempotency_policy``. If only ``get_idempotency_policy()``
+      returns it, a GET is served without a signature check, and the admin and the search for duplicates take different
+      events for duplicates. They make the same mistake for a view that is not in ``ROOT_URLCONF``.
+    - If one id arrives at two URLs of a view, the second delivery gets 422. To handle it once for each URL, let
+      ``hook`` tell the URLs apart. To handle it only once, exclude the query parameter that differs from the
+      ``fingerprint``.
+    - A key that you join from fields gets 400 if a part is ``None``, or if it begins or ends with a colon. Give an
+      optional field a default, such as ``"-"``. If you hash the fields, check yourself that none is missing.
+    - If a delivery has several events, handle each in a function under
+      ``@once(key="{id}", fingerprint=FingerprintRules(include=["id"]))``, with a ``retention`` of at least four days.
 
     :param provider: the owner of the ids: a name such as ``"stripe"``, or ``callable(request)`` that returns one.
     :param hook: ``callable(request)`` that tells subscriptions apart, if the provider sends one id to several.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from itertools import permutations
 from threading import Event
@@ -11,50 +10,68 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from django.db import connection, connections
+from django.db import connection, connections, models
+from django.db.models import F
 from django.test import RequestFactory
 from django.test.utils import isolate_apps
 
-from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import run_recipe
 from tests.support.timing.waiting import until_waiting
 
-from .webhook_helpers import SECRET, sign_for_stripe
+from .webhook_helpers import SECRET, sign_for_shopify
 
 pytestmark = pytest.mark.full
 
 
 @pytest.fixture
-def shop(committed_on_server, monkeypatch):
-    """The models of the guide, with their tables."""
-    names = {"__name__": "django.contrib.auth.printed"}  # A model needs an app.
+def shop(committed_on_server):
+    """The models that the guide leaves to its reader, with their tables."""
     with isolate_apps("django.contrib.auth"):
-        for words in ("class Purchase", "class Subscription"):
-            exec(find_recipe("webhooks.md", words), names)
-    models = {name: names[name] for name in ("Wallet", "Purchase", "Subscription")}
-    monkeypatch.setitem(sys.modules, "shop.models", SimpleNamespace(**models))
+
+        class Base(models.Model):
+            class Meta:
+                abstract = True
+                app_label = "auth"
+
+        class Customer(Base):  # noqa: DJ008
+            points = models.PositiveIntegerField(default=0)
+
+        class Reward(Base):  # noqa: DJ008
+            order = models.CharField(max_length=255, unique=True)
+
+        class Subscription(Base):  # noqa: DJ008
+            id = models.CharField(primary_key=True, max_length=255)
+            status = models.CharField(max_length=30)
+            version = models.PositiveBigIntegerField(default=0)
+
+    made = {model.__name__: model for model in (Customer, Reward, Subscription)}
     with connection.schema_editor() as editor:
-        for model in models.values():
+        for model in made.values():
             editor.create_model(model)
-    yield SimpleNamespace(**models)
+    yield SimpleNamespace(**made)
     with connection.schema_editor() as editor:
-        for model in models.values():
+        for model in made.values():
             editor.delete_model(model)
 
 
 @pytest.fixture
 def receive(shop, settings):
-    """Return a function that delivers events to the printed view, whose ``handle`` calls a printed function."""
-    pytest.importorskip("stripe")
-    settings.STRIPE_WEBHOOK_SECRET = SECRET
+    """Return a function that delivers events to the printed view, whose ``handle`` calls a function.
 
-    def receive(name, **names):
-        function = getattr(run_recipe("webhooks.md", f"def {name}", __package__="shop", **names), name)
-        recipe = run_recipe("webhooks.md", "def stripe_event", handle=lambda event: function(*event["arguments"]))
+    That function is given, or is printed in the guide under the given name.
+    """
+    settings.SHOPIFY_CLIENT_SECRET = SECRET
+
+    def receive(function, **names):
+        if isinstance(function, str):
+            function = getattr(run_recipe("webhooks.md", f"def {function}", F=F, **vars(shop), **names), function)
+        recipe = run_recipe("webhooks.md", "def receive_event", handle=lambda event: function(*event["arguments"]))
 
         def deliver(event, *arguments):
-            body = json.dumps({"id": event, "arguments": arguments}).encode()
-            request = RequestFactory().post("/", body, "application/json", headers=sign_for_stripe(body))
-            assert recipe.stripe_event(request).status_code == 200
+            body = json.dumps({"arguments": arguments}).encode()
+            headers = {"X-Shopify-Webhook-Id": event, **sign_for_shopify(body)}
+            request = RequestFactory().post("/", body, "application/json", headers=headers)
+            assert recipe.receive_event(request).status_code == 200
 
         return deliver
 
@@ -92,23 +109,23 @@ def overtake(slow, fast, *, table):
         second.result()
 
 
-def test_two_events_for_one_purchase_credit_it_once_and_the_next_purchase_counts(shop, receive):
-    deliver, wallet = receive("credit_purchase"), shop.Wallet.objects.create()
-    deliver("checkout-completed", "pay_1", wallet.pk, 100)
-    deliver("payment-succeeded", "pay_1", wallet.pk, 100)
-    assert shop.Wallet.objects.get().credits == 100
-    deliver("next-payment-succeeded", "pay_2", wallet.pk, 100)
-    assert shop.Wallet.objects.get().credits == 200
+def test_two_events_for_one_order_reward_it_once_and_the_next_order_counts(shop, receive):
+    deliver, customer = receive("reward_order"), shop.Customer.objects.create()
+    deliver("created", "order_1", customer.pk, 100)
+    deliver("fulfilled", "order_1", customer.pk, 100)
+    assert shop.Customer.objects.get().points == 100
+    deliver("next-fulfilled", "order_2", customer.pk, 100)
+    assert shop.Customer.objects.get().points == 200
 
 
-def test_two_events_for_one_purchase_that_arrive_at_once_credit_it_once(shop, receive):
-    deliver, wallet = receive("credit_purchase"), shop.Wallet.objects.create()
+def test_two_events_for_one_order_that_arrive_at_once_reward_it_once(shop, receive):
+    deliver, customer = receive("reward_order"), shop.Customer.objects.create()
     overtake(
-        lambda: deliver("checkout-completed", "pay_1", wallet.pk, 100),
-        lambda: deliver("payment-succeeded", "pay_1", wallet.pk, 100),
-        table="auth_wallet",
+        lambda: deliver("created", "order_1", customer.pk, 100),
+        lambda: deliver("fulfilled", "order_1", customer.pk, 100),
+        table="auth_customer",
     )
-    assert shop.Wallet.objects.get().credits == 100
+    assert shop.Customer.objects.get().points == 100
 
 
 def test_a_late_event_of_an_active_subscription_saves_what_the_provider_says_by_then(shop, receive):
@@ -137,7 +154,16 @@ def test_an_event_is_handled_again_if_the_provider_could_not_be_asked(shop, rece
 
 
 def test_the_highest_version_stays_in_any_order_of_the_events(shop, receive):
-    deliver = receive("record_subscription")
+    """If events have a version, comparing it needs no request to the provider.
+
+    A time in seconds is no version: of two changes in the same second, the second would be ignored.
+    """
+
+    def record_subscription(pk, status, version):
+        shop.Subscription.objects.get_or_create(pk=pk, defaults={"status": status, "version": version})
+        shop.Subscription.objects.filter(pk=pk, version__lt=version).update(status=status, version=version)
+
+    deliver = receive(record_subscription)
     for number, events in enumerate(permutations(enumerate(["trialing", "active", "canceled"]))):
         for version, status in events:
             deliver(f"{number}-{status}", f"sub_{number}", status, version)

@@ -7,6 +7,7 @@ import json
 import re
 import time
 from base64 import b64encode
+from datetime import timedelta
 from inspect import unwrap
 from types import SimpleNamespace
 
@@ -16,21 +17,19 @@ from django.http import HttpResponse
 from django.urls import path
 
 from django_idempotency import FingerprintRules
+from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import find_recipe
+from tests.support.repository.walkthrough import REPOSITORY
 
-from .webhook_helpers import SECRET, sign_for_stripe
+from .webhook_helpers import SECRET, sign_for_shopify, sign_for_stripe
 
 pytestmark = pytest.mark.django_db
 
 
 def sign_for_github(body):
     return {"X-Hub-Signature-256": "sha256=" + hmac.new(SECRET.encode(), body, "sha256").hexdigest()}
-
-
-def sign_for_shopify(body):
-    return {"X-Shopify-Hmac-SHA256": b64encode(hmac.digest(SECRET.encode(), body, "sha256")).decode()}
 
 
 def sign_by_standard(body, sent_at=None):
@@ -48,6 +47,20 @@ PROVIDERS = {
 }
 
 
+def write_policy(name):
+    """Return the code of a provider's policy, from its row in the table of the guide."""
+    page = (REPOSITORY / "docs/how-to/webhooks.md").read_text(encoding="utf-8")
+    row = "Standard Webhooks" if name == "Acme" else name
+    ((key, signature),) = re.findall(rf"^\| {row}[^|]*\| `(.+?)` \| `(\w+)`", page, re.MULTILINE)
+    hook = re.search("`(hook=.+?)`", page)[1] if name == "GitHub" else ""
+    verify = f"{signature}(settings.{name.upper()}_WEBHOOK_SECRET)"
+    return (
+        "from django_idempotency.keys import from_body\n"
+        f"from django_idempotency.signatures import {signature}\n"
+        f"policy = webhook_policy({name.lower()!r}, key={key}, verify={verify}, {hook})"
+    )
+
+
 @pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.full] * (name in LIBRARIES)) for name in PROVIDERS])
 def provider(request, settings, client):
     """Delivers events to the view of one recipe. Each that is handled makes a group."""
@@ -56,9 +69,9 @@ def provider(request, settings, client):
     if name in LIBRARIES:
         pytest.importorskip(LIBRARIES[name])
     settings.ACME_WEBHOOK_SECRET = "whsec_" + b64encode(SECRET.encode()).decode()
-    recipe = find_recipe("webhooks.md", "def stripe_event").replace("stripe_event", f"{name.lower()}_event")
-    if name != "Stripe":  # The guide shows only the policies of the other providers.
-        recipe = re.sub("policy = .*", find_recipe("webhooks.md", f"settings.{name.upper()}_"), recipe)
+    recipe = find_recipe("webhooks.md", "def receive_event").replace("receive_event", f"{name.lower()}_event")
+    if name != "Shopify":
+        recipe = re.sub("policy = .*", write_policy(name), recipe)
     module = {"__name__": "shop.webhooks", "handle": lambda event: Group.objects.create(name=event["name"])}
     exec(recipe, module)
     view = module[f"{name.lower()}_event"]
@@ -150,8 +163,15 @@ def test_a_delivery_that_the_recipe_of_format_2_has_recorded_is_replayed(provide
 
 @pytest.mark.parametrize("provider", ["Shopify"], indirect=True)
 def test_an_event_in_two_batches_is_handled_once(provider):
-    recipe = run_recipe("webhooks.md", "def handle_once", handle=provider.module["handle"])
-    provider.module["handle"] = lambda batch: [recipe.handle_once(each["name"], each) for each in batch["events"]]
+    handle = provider.module["handle"]
+
+    @once(
+        key="{id}", name="shop.handle_once", fingerprint=FingerprintRules(include=["id"]), retention=timedelta(days=4)
+    )
+    def handle_once(id, event):
+        handle(event)
+
+    provider.module["handle"] = lambda batch: [handle_once(each["name"], each) for each in batch["events"]]
     batches = (provider.deliver(ids, events=[{"name": each, "batch": ids} for each in ids]) for ids in ("ab", "bc"))
     assert summarize(*batches) == [200, 200]
     assert sorted(Group.objects.values_list("name", flat=True)) == ["a", "b", "c"]

@@ -15,6 +15,7 @@ from django.urls import path, reverse
 from django.views import View
 from django.views.debug import ExceptionReporter
 from django.views.decorators.csrf import csrf_exempt
+from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
@@ -27,7 +28,6 @@ from django_idempotency.keys import from_body
 from django_idempotency.signatures import GitHubSignature, StripeSignature
 from django_idempotency.testing import RetrySafety
 from django_idempotency.webhooks import webhook_policy
-from tests.support.repository.recipes import run_recipe
 from tests.support.sites.receivers import (
     SECRET,
     SIGNATURE,
@@ -127,8 +127,17 @@ def test_a_body_that_a_permission_has_parsed_is_still_verified(settings):
 
 def test_the_recipe_for_the_rest_framework_handles_a_signed_event_once(settings):
     events = []
-    recipe = run_recipe("webhooks.md", "class EventView", policy=signed_policy(), handle=events.append)
-    route(settings, recipe.EventView.as_view())
+
+    class EventView(IdempotencyMixin, APIView):
+        authentication_classes = ()
+        permission_classes = ()
+        idempotency_policy = signed_policy()
+
+        def post(self, request):
+            events.append(request.data)
+            return Response()
+
+    route(settings, EventView.as_view())
     assert (deliver(by=WRONG), deliver(), deliver(), events) == (403, 200, "replay", [{"id": "evt_1"}])
 
 

@@ -48,7 +48,12 @@ class TestNinjaReceiver(ReceiverTests):
 
 def test_the_recipe_for_ninja_handles_a_signed_event_once(db, settings):
     api, events = NinjaAPI(auth=lambda request: None), []
-    run_recipe("webhooks.md", "def receive_event", api=api, json=json, policy=signed_policy(), handle=events.append)
+
+    @api.post("/webhook/", auth=None)
+    @idempotent(signed_policy())
+    def receive_event(request):
+        events.append(json.loads(request.body))
+
     route(settings, view_of(api, "receive_event"))
     assert (deliver(by=WRONG), deliver(), deliver(), events) == (403, 200, "replay", [{"id": "evt_1"}])
 
@@ -86,8 +91,16 @@ def test_retry_safety_sends_each_attempt_under_the_id_that_sign_has_chosen(db, s
 
 
 def test_the_recipe_for_signing_in_tests_passes(transactional_db, own_flush, settings, client):
-    settings.STRIPE_WEBHOOK_SECRET = NEW
-    route(settings, run_recipe("webhooks.md", "def stripe_event", handle=handle).stripe_event)
-    recipe = run_recipe("webhooks.md", "sign=sign", Receipt=Group)
+    settings.SHOPIFY_CLIENT_SECRET = NEW
+    view = run_recipe("webhooks.md", "def receive_event", handle=handle)
+    route(settings, view.receive_event)
+    recipe = run_recipe("webhooks.md", "sign=sign", Reward=Group, signature=view.signature)
     recipe.test_an_event_is_handled_once(None, RetrySafety())
-    recipe.test_an_event_is_accepted(None, client)
+    headers = view.signature.sign("{}", {"X-Shopify-Webhook-Id": "event-2"})
+    assert client.post("/webhook/", "{}", content_type="application/json", headers=headers).status_code == 200
+
+
+def test_retry_safety_signs_for_stripe(transactional_db, own_flush, settings):
+    signature = StripeSignature(NEW)
+    route(settings, idempotent_view(signed_policy(verify=signature))(handle))
+    RetrySafety().check("/webhook/", {"id": "evt_1"}, sign=signature.sign, effects=Group.objects.count)
