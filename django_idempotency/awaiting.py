@@ -31,7 +31,30 @@ _of_thread: ContextVar[Sequence[BaseDatabaseWrapper]] = ContextVar("connections_
 
 
 async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Await an operation or a synchronous ``@once`` function. Cancelling waits for the function to end."""
+    """Await an operation or a synchronous ``@once`` function. Cancelling waits for the function to end.
+
+    The result is recorded before the caller gets the cancellation, also that of ``asyncio.timeout()``. If the function
+    raises an exception, the caller gets that instead. To limit the time, give a time-out to each request that it sends.
+
+    Write an operation and its void with a plain ``def``, so that views, tasks and the sweeper can all run them. The
+    functions of ``op.call``, ``op.phase`` and ``op.finish``, and a resolver, may be ``async def`` or return a
+    coroutine.
+
+    - Pass a function to a step, and not a coroutine object. The body of a lambda runs outside the event loop, so a step
+      that needs ``create_task()`` or ``gather()`` must be ``async def``.
+    - Create an asynchronous HTTP client inside the step, and not once for the module. When synchronous code such as the
+      sweeper runs the operation, each step has its own event loop, so a shared client would reuse connections of a
+      closed one.
+
+    The function occupies the thread in which Django runs queries, as does a protected asynchronous view or an
+    asynchronous ``@once`` function:
+
+    - A request has one such thread, so two operations run one after the other, even under ``gather()``. Outside
+      requests, all asyncio tasks share one, unless each has its own ``asgiref.sync.ThreadSensitiveContext``.
+    - Do not wait for an asyncio task that makes queries and was started elsewhere, as by a middleware. That task needs
+      the occupied thread, so both would hang.
+    - Call ``transaction.on_commit`` through ``sync_to_async``.
+    """
     result: _T = await to_async(lambda: awaited(function(*args, **kwargs)))()
     return result
 

@@ -43,6 +43,9 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
 
     Put it below ``@api.post(...)``. It covers every unsafe method of the operation, unless ``methods`` names some.
 
+    Ninja does not set ``request.user``, so set it in your authentication if your ``scope`` reads it. With Ninja's
+    ``TestClient``, write the header as ``IDEMPOTENCY-KEY``.
+
     :param target: an :class:`IdempotencyPolicy`, or the function if the decorator has no arguments.
     :param fields: fields of the policy, such as ``scope=by_tenant``. They replace those of ``target``.
     :raises TypeError: this decorator cannot protect the function.

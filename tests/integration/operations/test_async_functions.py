@@ -1,19 +1,19 @@
 """Asynchronous functions as steps, resolvers and ``@once`` functions, and asynchronous callers."""
 
 import asyncio
-import re
-from pathlib import Path
-from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
+from django.http import JsonResponse
 
+from django_idempotency import IdempotencyMode
 from django_idempotency.awaiting import acall
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.functions import once
+from django_idempotency.http import idempotent_view
 from django_idempotency.operations import Declined, Happened, MisusedOperation, operation
 from django_idempotency.testing.lost_answers import LostAnswers
 from tests.support.payments.orders import by_order, sweep_now
@@ -143,18 +143,24 @@ def test_the_test_kit_loses_the_answer_of_an_asynchronous_call_after_it_is_sent(
     assert (lost, written()) == (["charge"], ["a"])
 
 
-def test_the_asynchronous_view_of_the_guide_opens_one_ticket(async_rf, admin_user):
-    guide = (Path(__file__).parents[3] / "docs/how-to/async.md").read_text()
-    module = {"__name__": "shop", "helpdesk": SimpleNamespace(open=lambda subject, key, timeout: open_ticket(key))}
-    exec(re.findall(r"```python\n(.*?)```", guide, re.DOTALL)[0], module)
-
-    async def open_ticket(key):
+def test_an_asynchronous_view_that_awaits_an_operation_opens_one_ticket(async_rf, admin_user):
+    async def ask_helpdesk(subject, key):
         return {"id": await write(key)}
+
+    @operation("shop.open_ticket", downstream_takes_keys=True)
+    def open_ticket(op, *, subject):
+        ticket = op.call("open", lambda key: ask_helpdesk(subject, key))
+        return op.finish(lambda: ticket)
+
+    @idempotent_view(mode=IdempotencyMode.PHASED, endpoint="shop.ask_for_help")
+    async def ask_for_help(request):
+        answer = await acall(open_ticket, subject="Please call me back")
+        return JsonResponse(answer.data, status=answer.status)
 
     def send():
         request = async_rf.post("/", {}, "application/json", headers={"Idempotency-Key": "order-7"})
         request.user = admin_user
-        return async_to_sync(module["ask_for_help"])(request)
+        return async_to_sync(ask_for_help)(request)
 
     first, again = send(), send()
     assert (first.status_code, first.content) == (201, again.content)

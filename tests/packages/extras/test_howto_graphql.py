@@ -1,7 +1,6 @@
 """The guide to GraphQL, through the views of Strawberry and Graphene."""
 
-import sys
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 
 import graphene
 import pytest
@@ -12,7 +11,7 @@ from strawberry.django.views import AsyncGraphQLView, GraphQLView
 from django_idempotency.awaiting import acall
 from django_idempotency.http import idempotent_view
 from tests.acceptance.scenarios.site import effect, rows
-from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 
@@ -34,8 +33,13 @@ class GrapheneQuery(graphene.ObjectType):
 
 
 def strawberry_view(order_once):
-    mutation = run_recipe("graphql.md", "import strawberry", order_once=order_once).Mutation
-    return GraphQLView.as_view(schema=strawberry.Schema(Query, mutation))
+    @strawberry.type
+    class Mutation:
+        @strawberry.mutation
+        def place_order(self, info: strawberry.Info, key: str, item: str) -> strawberry.ID:
+            return order_once(info.context.request, key, item)
+
+    return GraphQLView.as_view(schema=strawberry.Schema(Query, Mutation))
 
 
 def async_strawberry_view(order_once):
@@ -49,24 +53,26 @@ def async_strawberry_view(order_once):
 
 
 def graphene_view(order_once):
-    mutation = run_recipe("graphql.md", "import graphene", order_once=order_once).Mutation
-    return GrapheneView.as_view(schema=graphene.Schema(GrapheneQuery, mutation))
+    class Mutation(graphene.ObjectType):
+        place_order = graphene.ID(key=graphene.String(required=True), item=graphene.String(required=True))
+
+        def resolve_place_order(self, info, key, item):
+            return order_once(info.context, key, item)
+
+    return GrapheneView.as_view(schema=graphene.Schema(GrapheneQuery, Mutation))
 
 
 @pytest.fixture(params=[strawberry_view, async_strawberry_view, graphene_view])
-def view(request, monkeypatch):
-    module = ModuleType("shop.views")
-    module.strawberry = strawberry  # It looks up annotations in the module of a class.
-    monkeypatch.setitem(sys.modules, module.__name__, module)
+def view(request):
     model = SimpleNamespace(objects=SimpleNamespace(create=create))
-    return request.param(run_recipe("graphql.md", "def order_once", Order=model).order_once)
+    return request.param(run_recipe("frameworks.md", "def order_once", Order=model).order_once)
 
 
 @pytest.fixture(params=[False, True], ids=["autocommit", "ATOMIC_REQUESTS"])
 def order(request, site, view, in_atomic_requests):
     in_atomic_requests(request.param and view.view_class is not AsyncGraphQLView)  # Django refuses that.
     site.add(view)
-    query = find_recipe("graphql.md", "placeOrder", language="graphql")
+    query = "mutation ($key: String!, $item: String!) { placeOrder(key: $key, item: $item) }"
 
     def send(item="book", key="k", user="ann"):
         return site.send(None, {"query": query, "variables": {"key": key, "item": item}}, user=user).json()
