@@ -1,4 +1,30 @@
-"""``PreconditionMixin``: ``ETag``, ``If-Match`` and ``If-None-Match`` for generic views (RFC 9110, section 13)."""
+"""``PreconditionMixin``: ``ETag``, ``If-Match`` and ``If-None-Match`` for generic views (RFC 9110, section 13).
+
+Tags. A write sends ``"3-row-9f2c…"``. The digest covers each column of the object, also one that is inherited, deferred
+or not in the body, and is keyed with SECRET_KEY. A GET appends a digest of its body, so that
+``ConditionalGetMiddleware`` answers 304 only for this very object and body. A bare version also matches a new object
+that has replaced a deleted one under the same URL.
+
+A tag never vouches for a value that its response has not seen. If the row differs from the instance that a GET or a
+POST shows, the tag is stale from the start, and the log names the field at the level INFO. What the request has stored
+by ``save()``, or as a plain value by ``filter(pk=…).update()``, is no difference, and nor is a value that a GET masks.
+After a trigger, or an update with an expression or JSON, call ``refresh_from_db()`` before you serialize the object.
+
+``create_by_put``. Such a PUT gets 201. It calls ``perform_create()`` but not ``create()``, and ``self.action`` is
+"update".
+
+``detect_changes = False`` turns off the digest, the increment after an action's ``QuerySet.update()``, and the refusal
+of an edit while an action with the same tag is running. That also helps if an action counts a wrong code and its client
+shall keep its tag, or if inserting a row of an inheriting model shall not change the tag. Under SERIALIZABLE, the
+detection can make one of two PATCHes fail to serialize, even if they change different tables.
+
+Replicas. The version and ``get_object()`` are read from the primary. So is ``get_queryset()`` in a PUT, PATCH or
+DELETE, but not in an extra action.
+
+Cost. The digest takes one query for a GET or a POST. A change takes further queries while an action or an operation has
+the row, under a stricter isolation level than READ COMMITTED, if the row's database holds no keys, and if the model
+inherits a table.
+"""
 
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations

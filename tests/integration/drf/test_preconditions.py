@@ -19,7 +19,6 @@ from rest_framework.viewsets import ModelViewSet
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.repository.recipes import run_recipe
 from tests.support.sites.accounts import Accounts, AccountSerializer, routes, serve
 from tests.support.sites.versioned import version_in
 from tests.support.timing.crowds import Crowd
@@ -101,14 +100,21 @@ def test_a_tag_with_the_suffix_of_a_proxy_matches_only_its_version(api, account,
 
 @pytest.fixture
 def me(settings, mixins):
-    """Send a request to the action of the guide, as the owner of an account."""
+    """Send a request to an action that replaces ``get_object``, as the owner of an account."""
     settings.MIDDLEWARE = ["django.middleware.http.ConditionalGetMiddleware"]
-    bases = {"PreconditionMixin": type("Mixins", mixins, {}), "ModelViewSet": ModelViewSet}
-    recipe = run_recipe(
-        "../reference/preconditions.md", "def me(", Profile=Account, ProfileSerializer=AccountSerializer, **bases
-    )
+
+    class ProfileViewSet(*mixins, ModelViewSet):
+        queryset = Account.objects.all()
+        serializer_class = AccountSerializer
+        precondition_required = True
+
+        @action(detail=False, methods=["get", "patch"])
+        def me(self, request):
+            self.get_object = lambda: request.user.profile
+            return self.partial_update(request) if request.method == "PATCH" else self.retrieve(request)
+
     router = SimpleRouter()
-    router.register("accounts", recipe.ProfileViewSet)
+    router.register("accounts", ProfileViewSet)
 
     def send(account, method, **headers):
         account.owner.profile = Account.objects.get(pk=account.pk)
