@@ -2,6 +2,10 @@
 
 A call is treated like a request: the function's name is the endpoint, its tenant is the principal, its arguments are
 what is compared, and its result is recorded as a response. ``run_under_key`` claims the key, and runs or replays it.
+
+A decorator that registers the function, such as ``@receiver``, goes above ``@once``. An operation, and a function whose
+mode is LEASED, need commits of their own, so they raise an error inside an ``atomic()`` block on the record's database.
+A result above ``max_response_bytes`` is not stored, and a repeated call then raises ``ResponseNotStored``.
 """
 
 from __future__ import annotations

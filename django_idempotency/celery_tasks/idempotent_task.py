@@ -57,6 +57,19 @@ class IdempotentTask(HookedTask):
     If its worker is killed, the message is delivered again. If the key is in use, or the database is down, the task is
     retried after the ``retry_after`` of the error, and then less and less often. A task that keeps losing its lease, or
     going too long without a query, fails after at most three runs.
+
+    If your tasks already have a base class, inherit from both classes.
+
+    - ``Ignore`` and ``self.replace()`` roll the function's writes back, like any exception. So does ``self.retry()``
+      with the same arguments, even if the function then returns, as with ``throw=False``. In ``op.call``, always
+      ``raise self.retry()``.
+    - A message that reaches its ``expires`` is not retried. Make that longer than the lease, for which a killed worker
+      keeps the key in use.
+    - Eager tasks, errbacks, ``chunks()`` and ``map()`` are not retried, because they have no message of their own. Use
+      ``group()`` for batches.
+    - RabbitMQ redelivers the message of a killed worker at once, and Redis after its ``visibility_timeout``, by default
+      an hour. A task that kills its worker, as by using up the memory, can be redelivered forever, so alert on killed
+      workers.
     """
 
     acks_late = True

@@ -1,4 +1,13 @@
-"""Connect to the broker of a Celery app, and publish messages that it confirms."""
+"""Connect to the broker of a Celery app, and publish messages that it confirms.
+
+A message counts as sent once RabbitMQ has confirmed that a queue has it, for which the project needs no setting, or
+once Redis has added it to a queue. These two are tested. By the source of kombu 5.7, it counts as sent on Amazon SQS
+when ``SendMessage`` has returned, and on Kafka and Google Pub/Sub as soon as the client library has it.
+
+On RabbitMQ and Redis, a message that would reach no queue raises ``Unroutable``, and its row is kept until a queue is
+bound to its route. Two such messages are not noticed, and are lost: one for a ``Broadcast`` queue to which no worker
+listens, and one with a ``countdown`` for a quorum queue without its binding, because a delay queue confirms it.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 If the process dies first, a sweeper sends the staged ones again. Of the held ones, only the latest is ever here: the
 statement that marks the next one as taken deletes it.
+
+A crash in a request leaves at most one held message in doubt, or repeats at most one staged plain task. A crash of the
+background thread or of a sweep can repeat a whole batch of staged tasks.
 """
 
 from __future__ import annotations

@@ -1,4 +1,20 @@
-"""Decide whether a call of Celery's ``send_task()`` under a claim goes out at once, or waits for the COMMIT."""
+"""Decide whether a call of Celery's ``send_task()`` under a claim goes out at once, or waits for the COMMIT.
+
+A message is *held* if the transaction of a key is open, in a view, a ``@once`` function or a phase, and something has
+been written in it. From an event loop or another thread, it is held even before any write. This covers signatures,
+canvases and both task protocols. The call returns its ``AsyncResult`` as usual.
+
+- A rollback drops it, also that of the project's own ``atomic()`` block. One from an ``except`` block goes out after
+  the COMMIT or the rollback, unless the process dies first, or a ``@once`` function has joined a transaction without a
+  key that is rolled back after the function has returned.
+- It goes out at once in a hook of ``on_commit``, between phases, from ``self.retry()`` and ``self.replace()``, and with
+  a ``connection`` or ``producer`` for another broker. With ``task_always_eager`` or in a ``TestCase``, nothing is held.
+- ``get()`` and ``join()`` send the messages that their result needs, and no others. So does polling, which is reading a
+  task's state three times or more over at least 50 milliseconds.
+- It is built at the call, so routers and publishing signals run there, and ``countdown`` and ``expires`` count from
+  there. A chord or a group also uses its result backend there, and fails if that is down.
+- ``resend_after`` and the parameter ``staged_id`` work only with ``stage()``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Send a staged ``IdempotentTask`` again if no worker has reported on it. Its message may be lost."""
+"""Send a staged ``IdempotentTask`` again if no worker has reported on it. Its message may be lost.
+
+``resend_after`` counts from when the task was due: when it was sent, when its ``countdown`` ended, or when the pause
+before its latest retry ended. A task is done if it succeeds, raises ``Ignore``, or is replaced or revoked. One that
+fails, expires, or is rejected without being requeued gets no copy, and is listed as unsent. One that is retried,
+requeued or killed, or is not registered in the worker, gets a copy unless a worker reports in time.
+
+``@once`` recognises a copy only by the record of the first run. A task is therefore given up if no worker has reported
+for twelve hours, or for half of a ``retention`` that the project has set. If its key is a callable and it has the
+default ``resend_after``, it is given up after an hour. A message that arrives after that still runs.
+"""
 
 from __future__ import annotations
 

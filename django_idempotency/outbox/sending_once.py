@@ -3,6 +3,9 @@
 A held message is that of a plain ``delay()``, which has waited for the COMMIT. The ``kind`` of its row changes from
 ``CELERY_HELD`` to ``CELERY_TAKEN`` before it is published, and the row is deleted afterwards. So a row that stays taken
 may have been sent. It is sent again only if ``@once`` would recognise a second delivery (``may_repeat``).
+
+That needs a ``key`` that is a template, and no task that follows, as in a chain, a chord or a ``link``. Also, less than
+twelve hours must have passed since the call, or half of a ``retention`` that the project has set.
 """
 
 from __future__ import annotations

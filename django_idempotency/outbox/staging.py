@@ -26,6 +26,24 @@ from .stored_messages import encode_message
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     """Send a task at least once after the transaction on the record's database commits. A rollback drops the task.
 
+    Call it in a view, in a ``@once`` function, or in a function that ``op.phase`` or ``op.finish`` runs. Without a key,
+    the task is stored in the first of ``IDEMPOTENCY["DATABASES"]`` that has an open transaction, or else at once.
+
+    For Celery, this calls ``apply_async()`` and stores the message, so an override of ``delay()`` is not called.
+    Routers and publishing signals run here, also ``after_task_publish``, even if the transaction then rolls back.
+    ``countdown`` and ``expires`` count from here. An eager task runs after the COMMIT, and is kept for the sweeper if
+    it fails. A ``TestCase`` never commits, so use ``captureOnCommitCallbacks(execute=True)`` there.
+
+    An override of ``apply_async()`` or ``send_task()`` may take a lock that a rollback would not release, as
+    celery-once and celery-singleton do. It therefore runs after the COMMIT, and the task counts as sent even if the
+    override sends nothing. After a crash, the sweeper runs it without the context of the request, except for the
+    tenant's schema. If your override only adds headers or options, set ``build_before_commit = True`` on the task or
+    its base class, and it runs here.
+
+    For ``django.tasks``, this stores the options, and the arguments as JSON. ``enqueue()`` is called after the COMMIT,
+    possibly in another thread or by the sweeper. Only the tenant's schema is restored, so pass other context as
+    arguments.
+
     :param task: a task of Celery or its signature, or a task of ``django.tasks``. It gets the other arguments.
     :returns: the id that all deliveries share. A task with a parameter ``staged_id`` gets it there.
     :raises TypeError: the task or its arguments cannot be sent.

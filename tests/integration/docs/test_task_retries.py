@@ -1,4 +1,4 @@
-"""The Celery tasks of the guides and of the example are retried when a mail server hangs up."""
+"""Celery tasks that follow the guide, and those of the example, are retried when a mail server hangs up."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import threading
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from inspect import unwrap
 from itertools import chain, repeat, takewhile
 from queue import Empty
 from smtplib import SMTPServerDisconnected
@@ -24,9 +23,11 @@ from rest_framework import viewsets
 
 from django_idempotency import functions
 from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import operation
 from django_idempotency.operations.definitions import registry
-from django_idempotency.outbox import sending
+from django_idempotency.outbox import sending, stage
 from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
 from tests.support.payments.card_payments import CardPayer
@@ -76,6 +77,10 @@ def send(*args, **kwargs):
     return SimpleNamespace(pk=1)
 
 
+def declare_task(worker, **options):
+    return worker.app.task(shared=False, base=IdempotentTask, autoretry_for=(Exception,), **options)
+
+
 def fail_and_retry(worker, mails):
     """Run the queued task and its retry, and return the reason for the retry."""
     with pytest.raises(Retry) as retry:
@@ -87,20 +92,33 @@ def fail_and_retry(worker, mails):
 
 
 def test_the_staged_receipt_is_sent_after_the_mail_server_has_hung_up(worker, mails):
-    orders = Mock(**{"objects.get.return_value.email": "ada@example.com"})
-    names = {"Order": orders, "IdempotencyMixin": IdempotencyMixin, "viewsets": viewsets}
-    recipe = run_recipe("start-tasks.md", "def send_receipt", **names)
-    recipe.send_receipt.delay(7, staged_id="1")
+    @declare_task(worker, give_up_after=timedelta(hours=12))
+    @once(key="{staged_id}", name="shop.send_receipt")
+    def send_receipt(order, staged_id):
+        send()
+
+    send_receipt.delay(7, staged_id="1")
     assert isinstance(fail_and_retry(worker, mails), SMTPServerDisconnected)
     assert len(mails) == 1
-    recipe.send_receipt.delay(7, staged_id="1")
+    send_receipt.delay(7, staged_id="1")
     worker.work()
     assert len(mails) == 1
 
 
+def test_the_view_of_the_guide_stages_the_invoice(worker):
+    names = {"__name__": "shop.staged_tasks", "Invoice": Mock(**{"objects.create.return_value.pk": 1})}
+    exec(find_recipe("tasks.md", "def make_invoice").replace("from .models import Invoice", ""), names)
+    bases = {"IdempotencyMixin": IdempotencyMixin, "viewsets": viewsets}
+    view = run_recipe("tasks.md", "class OrderViewSet", make_invoice=names["make_invoice"], **bases).OrderViewSet()
+    with patch.dict(sys.modules, {"shop.staged_tasks": SimpleNamespace(**names)}):
+        view.perform_create(Mock(**{"save.return_value": SimpleNamespace(pk=7, amount=100)}))
+    worker.work()
+    names["Invoice"].objects.create.assert_called_once_with(order=7, amount=100)
+
+
 def test_the_invoice_task_is_retried_after_an_error_of_its_function(worker, mails):
     names = {"__name__": "shop.retried_tasks", "Invoice": Mock(**{"objects.create": send})}
-    code = find_recipe("workers.md", "import IdempotentTask\n\nfrom .models")
+    code = find_recipe("tasks.md", "def make_invoice")
     exec(code.replace("from .models import Invoice", ""), names)
     names["make_invoice"].delay(7, 100)
     fail_and_retry(worker, mails)
@@ -113,15 +131,24 @@ def test_the_mailing_reaches_each_reader_once(worker, monkeypatch, mailoutbox, d
     for address in addresses:
         django_user_model.objects.create(username=address, email=address)
     monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)  # for a busy machine
-    shared_task = partial(worker.app.task, shared=False)
-    names = {"shared_task": shared_task, "once": functions.once, "IdempotentTask": IdempotentTask}
-    recipe = run_recipe("workers.md", "def send_newsletter", Reader=django_user_model, **names)
-    monkeypatch.setitem(sys.modules, "shop.views", recipe)  # where a sweeper looks for the task
-    if name := {"a mail": "send_mail", "the list": "stage"}.get(failing):
-        fails_for_bob = Mock(wraps=getattr(recipe, name), side_effect=chain([DEFAULT, OSError], repeat(DEFAULT)))
-        unwrap(recipe.mail_reader.run).__globals__[name] = fails_for_bob
-    recipe.send_newsletter.delay("2027-01-04")
-    recipe.send_newsletter.delay("2027-01-04")
+    steps = {"a mail": Mock(wraps=send_mail), "the list": Mock(wraps=stage)}
+    if failing in steps:
+        steps[failing].side_effect = chain([DEFAULT, OSError], repeat(DEFAULT))  # It fails for Bob.
+
+    @declare_task(worker)
+    @once(key="{day}", name="shop.send_newsletter")
+    def send_newsletter(day):
+        for reader in django_user_model.objects.all():
+            steps["the list"](mail_reader, day, reader.pk)
+
+    @declare_task(worker)
+    @once(key="{day}:{reader}", name="shop.mail_reader")
+    def mail_reader(day, reader):
+        steps["a mail"](f"News of {day}", "...", None, [django_user_model.objects.get(pk=reader).email])
+
+    monkeypatch.setitem(globals(), "mail_reader", mail_reader)  # where a sweeper looks for the task
+    send_newsletter.delay("2027-01-04")
+    send_newsletter.delay("2027-01-04")
     retries = 0
     with suppress(Empty):
         while True:
@@ -134,7 +161,15 @@ def test_the_mailing_reaches_each_reader_once(worker, monkeypatch, mailoutbox, d
 
 def test_the_receipt_operation_is_retried_after_the_mail_server_has_hung_up(worker, mails):
     with patch.dict(registry, clear=True):
-        run_recipe("workers.md", "def receipt", send=lambda *_, **__: send().pk).receipt.delay(payment=7)
+        # A mail server takes no keys. Declaring that it does accepts two receipts rather than none.
+        @declare_task(worker)
+        @once(key="{payment}")
+        @operation("payments.receipt", downstream_takes_keys=True)
+        def receipt(op, *, payment):
+            op.call("mail", lambda key: send().pk)
+            return op.finish(lambda: {"payment": payment}, status=200)
+
+        receipt.delay(payment=7)
         fail_and_retry(worker, mails)
     assert len(mails) == 1
 

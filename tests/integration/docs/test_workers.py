@@ -1,4 +1,4 @@
-"""The code of the guide "Run a task or a function once", as it is printed there. The invoices are groups of Django."""
+"""The code of the guide to tasks, as it is printed there. The invoices are groups of Django."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from django.contrib.auth.models import Group
 
 from django_idempotency.core.errors import InProgress, KeyReused
 from django_idempotency.functions import once
+from tests.support.repository.tasks_guide import find_task_of_django
 from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
 
-PAGE = (REPOSITORY / "docs/how-to/workers.md").read_text(encoding="utf-8")
+PAGE = (REPOSITORY / "docs/how-to/tasks.md").read_text(encoding="utf-8")
 
 HAS_TASKS = django.VERSION >= (6,)
 # A plain machine with an older Django skips nothing in the first tier.
@@ -36,14 +37,15 @@ def shop(title):
     tasks.__package__ = "shop"
     stand_ins = {module.__name__: module for module in (package, models, tasks)}
     sys.modules.update(stand_ins)
-    exec(blocks_of(section(PAGE, title))[0].text, vars(tasks))
+    code = blocks_of(section(PAGE, title))[0].text
+    exec(find_task_of_django() if "def invoice(" in code else code, vars(tasks))
     for name in stand_ins:  # and not what the code has imported
         del sys.modules[name]
     return tasks
 
 
 def test_the_task_for_celery_takes_effect_once():
-    make_invoice = shop("Celery").make_invoice
+    make_invoice = shop("Run a task once").make_invoice
     first = make_invoice.delay(7, amount=100).get()
     assert make_invoice.delay(7, amount=100).get() == first == {"invoice": Group.objects.get().pk}
     with pytest.raises(KeyReused):
@@ -52,7 +54,7 @@ def test_the_task_for_celery_takes_effect_once():
 
 def test_within_a_transaction_it_is_sent_by_the_commit(django_capture_on_commit_callbacks):
     with django_capture_on_commit_callbacks(execute=True):
-        shop("Celery").make_invoice.delay_on_commit(7, amount=100)
+        shop("Run a task once").make_invoice.delay_on_commit(7, amount=100)
         assert not Group.objects.exists()
     assert Group.objects.count() == 1
 

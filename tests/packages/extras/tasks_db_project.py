@@ -21,7 +21,7 @@ from django.db.models import F
 from django.db.models.signals import post_save, pre_save
 from django.utils import timezone
 
-from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.tasks_guide import find_task_of_django
 
 RECORD = "django_idempotency.IdempotencyKey"
 TASK = "django_tasks_database.DBTaskResult"
@@ -41,7 +41,7 @@ def configure(database):
     models.Invoice = SimpleNamespace(objects=SimpleNamespace(create=create_invoice))
     tasks.__package__ = "shop"
     sys.modules.update({module.__name__: module for module in (package, models, tasks)})
-    exec(find_recipe("workers.md", "def invoice("), vars(tasks))
+    exec(find_task_of_django(), vars(tasks))
 
 
 def rows_of(model):
@@ -91,7 +91,12 @@ def wait_two_hours():
 
 
 def find_lost():
-    return run_recipe("../reference/tasks.md", "def find_lost_invoices").find_lost_invoices()
+    """Return the rows on which the guide says to alert. A worker exits if the database goes down during its task."""
+    tasks = rows_of(TASK).filter(task_path="shop.tasks.invoice")
+    long_ago = timezone.now() - timedelta(hours=1)  # longer than the slowest task takes
+    abandoned = tasks.filter(status="RUNNING", started_at__lt=long_ago)
+    failed = tasks.filter(status="FAILED", exception_class_path="django.db.utils.OperationalError")
+    return abandoned | failed
 
 
 def report():
