@@ -104,7 +104,12 @@ def is_authenticated(request: Any) -> bool:
 
 
 def name_user(user: Any) -> str | None:
-    """Return the user's name in a scope, such as ``auth.user:5``. Return None if the user has no permanent id."""
+    """Return the user's name in a scope, such as ``auth.user:5``. Return None if the user has no permanent id.
+
+    Two OAuth applications that act for one user may send the same key, so a scope for them needs this name and the
+    token's application. ``by_application`` in ``tests/acceptance/scenarios/test_howto_scopes.py`` is such a scope, for
+    django-oauth-toolkit and django-allauth.
+    """
     pk = _read_id(user, "pk")
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
@@ -152,7 +157,15 @@ _KEY_OF_DJANGO = re.compile(r"[a-z0-9]{32}")
 
 
 def by_user_or_session(request: Any) -> str | None:
-    """Return the key's owner: the logged-in user, or a guest's session. A guest without a session gives None."""
+    """Return the key's owner: the logged-in user, or a guest's session. A guest without a session gives None.
+
+    It ignores the API key that ``HasAPIKey`` has checked, because all guests with one app may share it. Give the views
+    for partners ``scope=by_user, allow_anonymous=False``.
+
+    With django-oscar-api, it also recognises a guest by the header ``Session-Id``, and a GET of ``/api/basket/`` starts
+    a guest's session. Exclude that API's URL ``api-login`` from ``protect()``. Oscar's own pages keep a guest's basket
+    in a cookie and may start no session, so call :func:`remember_guest` there.
+    """
     if is_authenticated(request):
         return name_user(request.user)
     session = getattr(request, "session", None)
@@ -206,7 +219,9 @@ def by_credential(request: Any, *, per_token: bool = False) -> str | None:
     If a client renews its credential between two attempts, the request runs twice. A session, a JSON Web Token or a
     token of django-rest-knox that expires counts for its user. Anything else is refused.
 
-    :param per_token: make each token of django-rest-knox a caller, even if it expires.
+    :param per_token: make each token of django-rest-knox a caller, even if it expires. Use it if two devices of one
+        user each count their own keys, or the request of the second device is taken for a retry. A device must then
+        keep its token between two attempts.
     """
     if would_authenticate(request, "auth"):
         return None

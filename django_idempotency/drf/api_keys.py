@@ -25,6 +25,10 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
     """Return hashes of the request's valid API keys, or [] if the view's permissions ask for more than API keys.
 
     Under ``HasAPIKey & IsOfTenant``, for example, callers whom the view tells apart may share one API key.
+
+    The first permission names the caller, so list the permission for a customer's key before that for an app's.
+    Otherwise all customers of the app are one caller, and the second who sends the same idempotency key gets 422. A
+    single permission that checks two API keys needs a scope of the project.
     """
     names: list[str] = []
 

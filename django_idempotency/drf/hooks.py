@@ -59,7 +59,12 @@ class Hooks(_Base):
         return read_key(django_request(request), policy.key, request)
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:
-        """Return the name of the caller who owns the key. If that name is empty or None, the request is refused."""
+        """Return the name of the caller who owns the key. If that name is empty or None, the request is refused.
+
+        To let colleagues retry each other's requests, return their company, and also put it into ``principal`` in
+        ``get_idempotency_fingerprint``, or a colleague's retry gets 422. They then get each other's responses,
+        including the headers.
+        """
         return (policy.scope or by_user)(request)
 
     def get_idempotency_fingerprint(self, request: Request, policy: ResolvedPolicy) -> Content:

@@ -1,4 +1,8 @@
-"""Warn of a protected view that logs somebody in. No system check can know which views do."""
+"""Warn of a protected view that logs somebody in. No system check can know which views do.
+
+A client that does get the cookie has another problem: its retry comes from a user instead of a guest, so it has another
+scope, and runs again.
+"""
 
 from __future__ import annotations
 

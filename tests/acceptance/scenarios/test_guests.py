@@ -19,7 +19,6 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.scopes import by_user_or_session
 from django_idempotency.signals import counted
-from tests.support.repository.recipes import run_recipe
 
 from .site import KEY, assert_replays, effect, problem, records, rows
 from .ways import Reply, async_function, bare, function, viewset
@@ -88,7 +87,7 @@ def test_each_guest_orders_once_with_the_old_or_the_new_cookie(site, way):
 def test_a_user_keeps_their_keys_when_the_project_admits_guests(site, settings):
     site.add(function(order, {}))
     first = site.send()
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
+    settings.IDEMPOTENCY = {"SCOPE": "django_idempotency.scopes.by_user_or_session", "ALLOW_ANONYMOUS": True}
     assert_replays(site.send(), first)
     assert send(site).status_code == 201
 

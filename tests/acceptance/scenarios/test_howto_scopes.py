@@ -1,7 +1,8 @@
-"""The scopes of the guides, as they are printed there: a retry is the same caller, and nobody else is."""
+"""The scopes of the guides and the docstrings: a retry is the same caller, and nobody else is."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -12,8 +13,11 @@ from django.http import HttpResponse
 from rest_framework.response import Response
 from rest_framework.viewsets import ViewSet
 
+from django_idempotency import IdempotencyPolicy
+from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.scopes import by_credential, by_user, name_user
 from tests.support.repository.recipes import run_recipe
 
 from .site import Handling, assert_replays, effect, problem, rows
@@ -51,22 +55,37 @@ def test_the_subject_of_a_token_is_a_caller(site):
         subject, _, issued_at = request.headers.get("Token", "").partition("@")
         return (None, {"sub": subject, "iat": issued_at}) if subject else None
 
-    serve(site, run_recipe("scopes.md", "def by_client").ChargeViewSet, **authenticating(find))
+    serve(site, run_recipe("scopes.md", "def by_client").OrderViewSet, **authenticating(find))
     assert_callers(site, {"Token": "shop@1"}, {"Token": "shop@2"}, {"Token": "bank@1"})
     assert problem(site.send()) == "anonymous-scope"
 
 
 def test_each_api_key_of_a_user_is_a_caller(site, settings):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", '"SCOPE": by_credential').IDEMPOTENCY
+    settings.IDEMPOTENCY = {"SCOPE": by_credential}
     partners = User.objects.create(username="partners")
     site.add(viewset(Handling(answers()), {}, **authenticating(lambda request: (partners, request.headers["Token"]))))
     assert_callers(site, {"Token": "sk_live"}, {"Token": "sk_live"}, {"Token": "sk_test"})
     assert not IdempotencyKey.objects.filter(scope__contains="sk_").exists()
 
 
+def by_application(request):
+    # Plain Django views have no request.auth. They need the OAuth2ExtraTokenMiddleware, which sets the second one.
+    token = getattr(request, "auth", None) or getattr(request, "access_token", None)
+    if hasattr(token, "is_expired") and token.is_expired():  # That middleware does not check expiry.
+        return None
+    field = next((name for name in ("application_id", "client_id") if hasattr(token, name)), None)
+    if field is None or hasattr(token, "is_authenticated"):  # With a session, Django Ninja's auth is the user.
+        return by_user(request)
+    application = getattr(token, field)
+    if application is None:  # Another server issued the token, so its application is unknown.
+        return None
+    user = name_user(token.user) if token.user else ""
+    return f"{user}/application:{application}"
+
+
 @pytest.mark.parametrize("field", ["application_id", "client_id"], ids=["django-oauth-toolkit", "django-allauth"])
 def test_each_application_is_a_caller_for_each_of_its_users(site, settings, field):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_application").IDEMPOTENCY
+    settings.IDEMPOTENCY = {"SCOPE": by_application}
     users = {name: User.objects.create(username=name) for name in ("ben", "eve")}
 
     def find(request):
@@ -83,7 +102,7 @@ def test_each_application_is_a_caller_for_each_of_its_users(site, settings, fiel
 
 @pytest.mark.wide
 def test_a_user_who_belongs_to_a_client_is_not_taken_for_a_token(site, settings, monkeypatch):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_application").IDEMPOTENCY
+    settings.IDEMPOTENCY = {"SCOPE": by_application}
     monkeypatch.setattr(User, "client_id", 1, raising=False)
     users = {name: User.objects.create(username=name) for name in ("ben", "eve")}
     # As with the session authentication of Django Ninja, request.auth is the user.
@@ -119,10 +138,21 @@ def test_a_retry_is_refused_after_its_user_has_changed_the_workspace(site, monke
     assert problem(site.send()) == "key-reused"
 
 
+class InvoiceViewSet(IdempotencyMixin, ViewSet):
+    def get_idempotency_scope(self, request, policy):
+        company = request.user.company_id
+        return f"company:{company}" if company else super().get_idempotency_scope(request, policy)
+
+    def get_idempotency_fingerprint(self, request, policy):
+        content = super().get_idempotency_fingerprint(request, policy)
+        company = request.user.company_id
+        return replace(content, principal=f"company:{company}") if company else content
+
+
 def test_colleagues_share_responses_and_users_without_a_company_do_not(site, monkeypatch):
     companies = {"ann": 1, "ben": 1, "eve": 2}
     monkeypatch.setattr(User, "company_id", property(lambda user: companies.get(user.username)), raising=False)
-    serve(site, run_recipe("scopes.md", "class InvoiceViewSet").InvoiceViewSet)
+    serve(site, InvoiceViewSet)
     first = site.send(user="ann")
     assert_replays(site.send(user="ben"), first)
     assert [site.send(user=user).status_code for user in ("eve", "joe", "sue")] == [201] * 3
@@ -165,11 +195,11 @@ def test_the_scope_of_a_visitor_lets_nobody_into_their_session(site, templates):
 
 
 def test_a_view_that_was_renamed_finds_the_records_of_its_former_name(site):
-    former = run_recipe("views.md", "class TransferView").ChargeViewSet
-    serve(site, former, __module__=former.__module__)
+    serve(site, type("OrderViewSet", (IdempotencyMixin, ViewSet), {}), __module__="shop.views")
     first = site.send()
     site.urlpatterns.clear()
-    serve(site, run_recipe("scopes.md", "class PaymentViewSet").PaymentViewSet)
+    policy = IdempotencyPolicy(endpoint="shop.views.OrderViewSet")
+    serve(site, type("PurchaseViewSet", (IdempotencyMixin, ViewSet), {"idempotency_policy": policy}))
     assert_replays(site.send(), first)
 
 

@@ -61,7 +61,7 @@ def test_a_sign_up_gets_403_with_the_default_scope(site, view):
 
 
 def test_a_sign_up_without_cookies_runs_twice_with_the_settings_for_guests(site, view, settings):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
+    settings.IDEMPOTENCY = {"SCOPE": "django_idempotency.scopes.by_user_or_session", "ALLOW_ANONYMOUS": True}
     site.add(view.as_view(idempotency_policy=IdempotencyPolicy()))
     assert [sign_up(site, captcha=token).status_code for token in "ab"] == [201, 201]
     assert (User.objects.count(), records()) == (2, 0)
