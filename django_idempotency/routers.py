@@ -1,4 +1,26 @@
-"""A database router for keys on several databases. Settings can import it, because it loads no models."""
+"""A database router for keys on several databases. Settings can import it, because it loads no models.
+
+Code that runs after the protected view or function has ended is not routed, such as the rest of a long streaming
+response. Neither are other threads. A task or a webhook needs ``using``, or the customer's name in its scope, as with
+``@once(key="{order}", tenant="customer:{user_id}")``.
+
+If a server is down, its customers get 503, and the ``idempotency`` commands exit with 1 after their work on the other
+servers. To keep serving the other customers, set ``connect_timeout`` for each database, turn ATOMIC_REQUESTS on for one
+at most, pass ``databases`` to ``beat_schedule()``, and give a standby to the database that says where each customer is.
+
+To move a customer to another server (``tests/integration/docs/test_moving_a_customer.py`` has the code):
+
+1. Stop the customer's requests and tasks, and the sweepers of both servers, and wait until the running ones have ended.
+2. On the old server, add a constraint to ``idempotency_key_in_flight`` that refuses the customer's scopes, so that a
+   process that still goes there gets 503. Drop it only before you move the customer back.
+3. Copy the customer's rows with their primary keys, to which responses and unfinished operations refer.
+4. Run ``manage.py idempotency partitions``, copy the customer's records that have not expired, delete them on the old
+   server, and only then let USING choose the new one. This step can be repeated if it is interrupted.
+5. Start the requests, tasks and sweepers again. The new server's sweeper finishes the interrupted operations.
+
+The caller's name must stay the same, even if it has the old region, as ``eu:5`` does, because records are found and
+keys are derived by it. Staged tasks do not move, so pass the customer to a task, and never the alias of a server.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Carry the schema of django-tenants or django-pgschemas to whoever sends a task or finishes an operation."""
+"""Carry the schema of django-tenants or django-pgschemas to whoever sends a task or finishes an operation.
+
+A project must create its schemas outside protected views and functions. The ``tenant`` of ``once`` is
+``connection.schema_name`` under django-tenants, read from the connection of TENANT_DB_ALIAS if that is set, and
+``get_current_schema().schema_name`` under django-pgschemas.
+"""
 
 from __future__ import annotations
 

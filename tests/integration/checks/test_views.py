@@ -33,7 +33,6 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.routers import KeyRouter
 from example_project.payments.models import Account
-from tests.support.repository.recipes import run_recipe
 
 from .helpers import (
     Holder,
@@ -294,8 +293,7 @@ def test_the_admin_asks_who_may_see_the_keys_of_other_databases(add_database, se
     settings.DATABASE_ROUTERS = []
     settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
     assert ids(check()) == {"W057"}
-    recipe = run_recipe("several-servers.md", '["ADMIN_DATABASES"]', IDEMPOTENCY={**settings.IDEMPOTENCY})
-    settings.IDEMPOTENCY = recipe.IDEMPOTENCY
+    settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "ADMIN_DATABASES": ("default", "other")}
     assert check() == []
     settings.IDEMPOTENCY = {"ADMIN_DATABASES": "nowhere"}
     assert (check(), ids(check_settings())) == ([], {"E001"})

@@ -21,12 +21,9 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.routers import KeyRouter
 from tests.support.payments.workshops import run_once
-from tests.support.repository.recipes import run_recipe
 from tests.support.sites.modes import TRANSACTIONAL
 
 from .helpers import groups
-
-GUIDE = "several-servers.md"
 
 
 def post(view, alias, **fields):
@@ -100,12 +97,18 @@ def test_a_child_follows_its_parent_with_its_own_many_to_many_fields(monkeypatch
     assert routed == {payment, by_card, by_card.tags.through}
 
 
-def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
+def test_a_hook_with_the_alias_of_the_router_runs_when_the_effect_is_committed(eu):
     class Receipt:
         def delay(self, pk, user):
             sent.append((user, IdempotencyKey.objects.using(eu).get().state))
 
-    sent, pay = [], run_recipe(GUIDE, "def pay", send_receipt=Receipt()).pay
+    def pay(order, user_id):
+        alias = router.db_for_write(type(order), instance=order)
+        with transaction.atomic(using=alias):
+            order.save()
+        transaction.on_commit(lambda: Receipt().delay(order.pk, user_id), using=alias)
+
+    sent = []
 
     def found(request):
         pay(Group(name="night shift"), 5)

@@ -1,4 +1,4 @@
-"""The steps of the guide to several servers, between two sets of tables on PostgreSQL."""
+"""The steps of a move that ``django_idempotency.routers`` lists, between two sets of tables on PostgreSQL."""
 
 from contextlib import suppress
 from datetime import timedelta
@@ -10,6 +10,7 @@ from django.apps import apps
 from django.contrib.auth.models import Group
 from django.core.management import call_command
 from django.db import DatabaseError, connection, connections, models
+from django.db.models.functions import Now
 from django.http import HttpResponse
 from django.test import RequestFactory
 from django.test.utils import isolate_apps
@@ -26,12 +27,12 @@ from django_idempotency.outbox.sending import send_due
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.routers import KeyRouter
 from tests.support.databases.laboratory import laboratory_in
-from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import run_recipe
 from tests.support.sites.modes import TRANSACTIONAL
 
 pytestmark = pytest.mark.full
 
-GUIDE = "several-servers.md"
+GUIDE = "tenants.md"
 
 with isolate_apps():
 
@@ -64,9 +65,15 @@ def servers(any_alias, db, laboratory_database, settings, monkeypatch):
         yield aliases
 
 
+REFUSE_CUSTOMER = """
+SET lock_timeout = '1s';  -- Other customers wait meanwhile. Repeat on failure.
+ALTER TABLE idempotency_key_in_flight ADD CONSTRAINT moved_5 CHECK (NOT starts_with(scope, 'customer:5 ')) NOT VALID;
+"""
+
+
 def move(old, new, customer="customer:5"):
     with connections[old].cursor() as cursor:
-        cursor.execute(find_recipe(GUIDE, "ALTER TABLE", language="sql").replace("customer:5", customer))
+        cursor.execute(REFUSE_CUSTOMER.replace("customer:5", customer))
     rows = Group.objects.using(old).filter(name__startswith="5 ")
     Group.objects.using(new).bulk_create(rows.all())
     with connections[old].cursor() as cursor:
@@ -75,8 +82,14 @@ def move(old, new, customer="customer:5"):
     move_keys(customer, old, new)
 
 
-def move_keys(*arguments):
-    run_recipe(GUIDE, "def move_keys", Home=Home).move_keys(*arguments)
+def move_keys(customer, old, new):
+    if old == new:
+        raise ValueError("Name two different servers.")
+    keys = IdempotencyKey.objects.using(old).filter(scope__startswith=f"{customer} ")
+    alive = keys.exclude(expires_at__lte=Now())
+    IdempotencyKey.objects.using(new).bulk_create(alive, batch_size=500, ignore_conflicts=True)
+    keys.delete()
+    Home.objects.filter(customer=customer).update(server=new)
 
 
 def effects(servers):
