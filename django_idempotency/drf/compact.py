@@ -1,6 +1,14 @@
 """Compact records store an object's id instead of the body, and a replay serializes the object again.
 
 The id is stored as a pseudo-header. A release that does not know it sees a record without a body, and answers 410.
+
+The id is stored even if the body exceeds ``max_response_bytes``. A replay uses the view's queryset, filters, object
+permissions and serializer. It has the first status, but no headers that describe the first body, such as ``ETag``. It
+gets 403 if the caller has lost the permission for the object, and 410 if the object has left the queryset, or if the
+policy is not compact any more.
+
+The full body is still recorded for an error, a list, the result of an operation, a response that differs when it is
+rendered a second time, and a new object whose view overrides ``get_object()``.
 """
 
 # ruff: noqa: SLF001 - Django documents these attributes of models.

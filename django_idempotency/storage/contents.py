@@ -10,6 +10,11 @@ The parameters and each step are a *part* of the progress, and are stored on the
 step. A part is *wrapped* if it is encrypted, or nested too deeply for MariaDB: its JSON is then in a member "encrypted"
 or "text". Beside that member, a step has a plain outline, for SQL queries and for operators. A worker of format 7 fails
 to read a wrapped part, and so refuses the record.
+
+The outline shows a call's derived key, and whether it was answered or declined. Encryption does not keep somebody who
+can write to the table from deleting a record, or from replacing it with a plain one. Plain progress is encrypted when
+its operation is resumed under ENCRYPTION_KEYS. If only the secret of its fingerprint is missing, the sweeper finishes
+the operation, and a retry gets 503 before that, and 410 afterwards.
 """
 
 from __future__ import annotations

@@ -227,7 +227,7 @@ def test_unfit_encryption_keys_are_refused_without_being_shown(deploy, keys):
 
 def test_the_setting_of_the_guide_opens_values_in_the_stored_format(settings, monkeypatch):
     monkeypatch.setenv("IDEMPOTENCY_ENCRYPTION_KEYS", f"{NEW},{OLD}")
-    settings.IDEMPOTENCY = run_recipe("encryption.md", "ENCRYPTION_KEYS").IDEMPOTENCY
+    settings.IDEMPOTENCY = run_recipe("secrets.md", "ENCRYPTION_KEYS").IDEMPOTENCY
     value = bytes.fromhex(
         "00656e6331f16874f66837497a6e95720346aeac15fb9b33e0adb46bea12137508d09110c21d3a73d6"
         "9f8a035382c3af9c50eca72b7c51d7046a368a8b5dbe"

@@ -1,23 +1,23 @@
-"""The codec of the guide to secrets, as it is printed there, while its encryption keys are rotated."""
+"""A codec that gives the bodies of one view a secret of their own, while its encryption keys are rotated."""
 
 from __future__ import annotations
 
 import pytest
-from cryptography.fernet import Fernet
+from cryptography.fernet import Fernet, MultiFernet
 
+from django_idempotency import BodyCodec, IdempotencyPolicy
 from tests.acceptance.scenarios.site import Handling, assert_replays, problem, rows
 from tests.acceptance.scenarios.table import answers
 from tests.acceptance.scenarios.ways import viewset
 from tests.support.databases.records import stored_response
-from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.usefixtures("committed")
 
 
-def test_an_encrypted_body_is_replayed_as_long_as_its_encryption_key_is_listed(site, settings):
+def test_an_encrypted_body_is_replayed_as_long_as_its_encryption_key_is_listed(site):
     def deploy(*keys):
-        settings.IDEMPOTENCY_BODY_KEYS = keys
-        policy = run_recipe("secrets.md", "Fernet").CardView.idempotency_policy
+        fernet = MultiFernet([Fernet(key) for key in keys])  # the newest first
+        policy = IdempotencyPolicy(body_codec=BodyCodec(pack=fernet.encrypt, unpack=fernet.decrypt))
         site.urlpatterns.clear()
         site.add(viewset(Handling(answers()), {}, idempotency_policy=policy))
 
