@@ -10,6 +10,9 @@ If the status of a response says too little, such as 200 for a form that is show
 Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request after a
 temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation (``claims.phased``), if
 a stale claim has no operation (``recovery.settling``), and if a person decides so (``recovery.decisions``).
+
+A 307 or 308 is recorded like any redirect. If its new URL leads to the same view, the client's next request differs
+from the recorded one, and gets 422, so a project should send such redirects from a middleware.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rules for outcomes and the policies for secrets, as the guides print them: what does a retry get?"""
+"""The rules for outcomes and the policies for secrets that the guides name: what does a retry get?"""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 from django.db import DatabaseError, connection, transaction
 from rest_framework.exceptions import APIException
-from rest_framework.viewsets import ViewSet
+from rest_framework.serializers import Serializer
 
-from django_idempotency.drf import IdempotencyMixin
+from django_idempotency import Decision, IdempotencyPolicy, OutcomeRules
 from django_idempotency.models import IdempotencyKey
 from tests.support.databases.records import stored_response
 from tests.support.repository.recipes import run_recipe
@@ -34,30 +34,42 @@ def test_rules_by_status(site):
 
 
 def test_rules_by_exception(site):
-    guide = run_recipe("outcomes.md", "by_exception")
-    site.add(viewset(Handling(raises(guide.OutOfStock), raises(guide.SoldOutForGood)), {"outcomes": guide.RULES}))
+    class OutOfStock(APIException):
+        status_code = 409
+
+    class SoldOutForGood(OutOfStock):
+        pass
+
+    rules = OutcomeRules(by_exception={OutOfStock: Decision.RELEASE, SoldOutForGood: Decision.SEAL})
+    site.add(viewset(Handling(raises(OutOfStock), raises(SoldOutForGood)), {"outcomes": rules}))
     assert send_three_times(site) == [(409, False), (409, False), (409, True)]
 
 
 def test_rules_by_a_function(site):
+    def decide(status, exception):
+        if isinstance(exception, APIException) and exception.get_codes() == "try_again":
+            return Decision.RELEASE
+        return None
+
     conflict = type("Conflict", (APIException,), {"status_code": 409})
     handler = Handling(raises(lambda: conflict(code="try_again")), raises(conflict))
-    site.add(viewset(handler, {"outcomes": run_recipe("outcomes.md", "def decide").RULES}))
+    site.add(viewset(handler, {"outcomes": OutcomeRules(decide=decide)}))
     assert send_three_times(site) == [(409, False), (409, False), (409, True)]
 
 
-def test_a_decline_that_is_raised_in_an_atomic_block_is_replayed_without_its_row(site):
-    class Charges(IdempotencyMixin, run_recipe("outcomes.md", "RaisesDeclines").RaisesDeclines, ViewSet):
-        def charge(self, request):
-            return SimpleNamespace(pk=str(effect().pk), status="declined")
+def test_a_refusal_that_is_raised_in_an_atomic_block_is_replayed_without_its_row(site):
+    class BookingSerializer(Serializer):
+        def create(self, validated_data):
+            return SimpleNamespace(pk=effect().pk, event=SimpleNamespace(is_overbooked=lambda: True))
 
-    site.add(Charges.as_view({"post": "create"}))
-    assert send_three_times(site) == [(402, False), (402, True), (402, True)]
+    bookings = run_recipe("outcomes.md", "class BookingViewSet").BookingViewSet
+    site.add(bookings.as_view({"post": "create"}, serializer_class=BookingSerializer))
+    assert send_three_times(site) == [(409, False), (409, True), (409, True)]
     assert rows() == 0
 
 
 def test_a_view_that_stores_no_body_runs_once(site):
-    policy = run_recipe("secrets.md", "class ApiKeyView").ApiKeyView.idempotency_policy
+    policy = IdempotencyPolicy(max_response_bytes=0)
     site.add(viewset(Handling(answers(headers={"Location": "/keys/7/"})), {}, idempotency_policy=policy))
     assert site.send().status_code == 201
     again = site.send()
@@ -73,7 +85,7 @@ def test_a_body_is_stored_compressed(site):
 
 
 def test_only_the_headers_that_are_named_are_stored(site):
-    policy = run_recipe("secrets.md", "replay_headers").POLICY
+    policy = IdempotencyPolicy(replay_headers=["Location", "ETag"])
     site.add(viewset(Handling(answers(headers={"ETag": '"1"', "X-Token": "a secret"})), {}, idempotency_policy=policy))
     assert site.send()["X-Token"] == "a secret"
     assert site.send()["ETag"] == '"1"'

@@ -124,9 +124,13 @@ def test_an_invalid_request_does_not_use_up_the_quota(reports):
     assert reports.send().status_code == 201
 
 
-def test_the_throttle_against_load_still_counts_retries(reports, guide):
-    guide.LoadThrottle.timer = staticmethod(lambda: 0)
-    assert [reports.send().status_code for _ in range(61)] == [201] * 60 + [429]
+def test_the_throttle_against_load_still_counts_retries(site, guide):
+    class LoadThrottle(guide.UserRateThrottle):
+        rate = "60/minute"
+        timer = staticmethod(lambda: 0)
+
+    site.add(guide.ReportViewSet.as_view({"post": "create"}, throttle_classes=[LoadThrottle]))
+    assert [site.send().status_code for _ in range(61)] == [201] * 60 + [429]
     assert rows() == 1
 
 

@@ -27,13 +27,13 @@ from django_idempotency.checks.registered import check_views
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin, idempotent
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_form
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, operation
 from django_idempotency.outbox import stage
 from django_idempotency.testing import RetrySafety, recover_operations
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
 from tests.support.sites.view_warnings import LATE_WRITE, LOST_REDIRECT, find_view_warnings
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("any_alias", "committed_on_server", "no_operations")]
@@ -139,20 +139,33 @@ def test_a_path_that_writes_nothing_works_with_the_outcomes_that_its_error_print
     assert (len(shop.charges), count_orders()) == (1, 1)
 
 
-def test_the_checkout_of_the_guide_serves_an_empty_basket_a_preview_and_both_payments(shop):
-    page = (REPOSITORY / "docs/how-to/outcomes.md").read_text(encoding="utf-8")
-    (block,) = blocks_of(section(page, "A PHASED view that calls no operation"))
+def test_a_checkout_serves_an_empty_basket_a_preview_and_both_payments(shop):
     pay = shop.declare(place_order)
     baskets = [None]
-    names = {
-        "__name__": "shop.views",
-        "place_order": place_order,
-        "find_basket": lambda request: baskets[-1],
-        "show_preview": lambda request, basket: HttpResponse("preview"),
-        "pay_by_card": lambda basket, card: pay(),
-    }
-    exec(block.text, names)
-    shop.serve(names["checkout"])
+
+    @operation("shop.order_in_advance")
+    def order_in_advance(op, *, basket):
+        return op.finish(lambda: place_order(basket), status=302, headers=[("Location", "/thanks/")])
+
+    # The branches that write nothing release their statuses. Each branch that writes calls an operation.
+    @idempotent_view(
+        key=from_form,
+        mode=IdempotencyMode.PHASED,
+        outcomes=OutcomeRules(by_status={200: Decision.RELEASE, 303: Decision.RELEASE}),
+        endpoint="shop.checkout",
+    )
+    def checkout(request):
+        if baskets[-1] is None:
+            return HttpResponseRedirect("/basket/", status=303)
+        if "preview" in request.POST:
+            return HttpResponse("preview")
+        if request.POST.get("payment") == "advance":
+            order_in_advance(basket=baskets[-1].pk)
+        else:
+            pay()
+        return HttpResponse()  # The client gets the response of the operation.
+
+    shop.serve(checkout)
     shop.client.force_login(User.objects.create(username="ann"))
 
     assert shop.post(payment="advance").status_code == 303

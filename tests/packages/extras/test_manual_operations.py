@@ -13,7 +13,6 @@ pytestmark = pytest.mark.full
 PLAYED = {entry for module in MODULES for entry in module.PLAYED}
 MOVE_NO_MONEY = {
     ("README.md", "shop.report_damage"): "It opens a ticket at a helpdesk.",
-    ("docs/how-to/outcomes.md", "shop.order_in_advance"): "It places an order, and makes no call.",
     ("docs/how-to/resolvers.md", "shop.dispatch"): "It has a parcel packed and collected.",
     ("docs/how-to/write-an-operation.md", "shop.ship_order"): "It asks a warehouse to ship an order.",
 }
