@@ -43,6 +43,11 @@ class IdempotentModelAdmin(_ModelAdmin):
 
     A request without a key, such as that of a test, works as in any ``ModelAdmin``. Set ``idempotency_policy`` to
     change other terms, such as the database of the keys.
+
+    If the setting SCOPE works only for API requests, set ``scope=by_user`` in that policy. Exclude fields from the
+    fingerprint there too, because the exclusions of the setting FINGERPRINT do not apply. Give a custom submit button
+    its own ``name``, or a click on it counts as a click on "Save". With django-polymorphic, the admin classes of the
+    child models need this class too.
     """
 
     idempotency_policy: IdempotencyPolicy

@@ -45,6 +45,17 @@ def idempotent_view(target: Any = None, /, **fields: Any) -> Any:
     Put decorators that check access, such as ``login_required``, above this one: the view does not run on a replay.
     Under a ``webhook_policy`` with ``verify``, the view is exempt from the middleware for CSRF and for required logins.
 
+    This decorator reads the form's data, so set custom upload handlers in a decorator above it. If a handler changes
+    the uploaded file, a retry can get 422. To compare the file as it was sent, put ``csrf_exempt`` above this decorator
+    and ``csrf_protect`` below it.
+
+    A decorator that turns an exception into a 4xx belongs below this one, or the exception counts as a crash. One that
+    adds a lost success message again belongs above it, and knows a replay by the header ``Idempotent-Replayed``.
+
+    ``reauthentication_required`` of django-allauth cannot resume a protected view, because it calls the view with the
+    body of the password form. Catch ``ReauthenticationRequired`` in an outer decorator, redirect to the page of your
+    form, and require the password for that page too.
+
     :param target: an :class:`IdempotencyPolicy`, or the view if the decorator has no arguments.
     :param fields: fields of the policy, such as ``scope=by_api_key``. They replace those of ``target``.
     :raises TypeError: this decorator cannot protect the view.

@@ -60,7 +60,11 @@ def _find_base_uri() -> str:
 
 
 def _render_page(error: errors.IdempotencyError) -> str:
-    """Return a page for somebody who has sent a form and knows nothing of keys. A project can have its own template."""
+    """Return a page for somebody who has sent a form and knows nothing of keys. A project can have its own template.
+
+    That template gets ``title``, ``text`` and ``reference``, the id of the record. It must load no scripts: a reload
+    has to send the old form with its old key, and under htmx or Turbo it would fetch a form with a new key.
+    """
     title, text = _advise(error) or (error.title, error.detail)
     try:
         return render_to_string(_TEMPLATE, {"title": title, "text": text, "reference": error.record_id})

@@ -1,14 +1,23 @@
-"""The views of the guide to forms, as they are printed there, for a visitor who clicks twice."""
+"""The views of the guide to forms, for a visitor who clicks twice."""
 
 from __future__ import annotations
 
+from functools import wraps
+
 import pytest
+from django.contrib import messages
+from django.contrib.auth.decorators import login_required
 from django.contrib.auth.models import Group, User
 from django.contrib.messages import get_messages
 from django.forms import modelform_factory
-from django.http import HttpResponse
-from django.urls import path
+from django.http import HttpResponse, HttpResponseRedirect
+from django.shortcuts import redirect
+from django.urls import path, reverse
+from django.views.decorators.http import require_POST
 
+from django_idempotency import Decision, OutcomeRules
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_form
 from tests.support.repository.recipes import run_recipe
 
 from .site import REPLAYED, effect, rows
@@ -38,17 +47,39 @@ def test_a_corrected_form_orders_once(site, click):
     assert Group.objects.count() == 1
 
 
+@login_required
+@require_POST
+@idempotent_view(key=from_form, outcomes=OutcomeRules(by_status={303: Decision.RELEASE}))
+def checkout(request):
+    if not request.user.address:
+        return HttpResponseRedirect("/address/", status=303)
+    effect()
+    return redirect("thanks")  # with status 302
+
+
 def test_whoever_adds_the_missing_address_orders_from_the_same_page(site, click, monkeypatch):
     monkeypatch.setattr(User, "address", "", raising=False)
-    site.add(run_recipe("forms.md", "request.user.address", place_order=lambda request: effect()).checkout)
+    site.add(checkout)
     assert click()["Location"] == "/address/"
     User.address = "1 High Street"
     assert_lead_to("/thanks/", click(), click())
     assert rows() == 1
 
 
+def told_again(protected):
+    @wraps(protected)
+    def view(request, *args, **kwargs):
+        response = protected(request, *args, **kwargs)
+        # The first response may also have been a refusal.
+        if "Idempotent-Replayed" in response and response.get("Location") == reverse("thanks"):
+            messages.success(request, "Your order was placed once.")
+        return response
+
+    return view
+
+
 def test_the_second_click_gets_a_message_of_its_own(site, click):
     order = run_recipe("forms.md", "def order", OrderForm=OrderForm).order
-    site.add(run_recipe("forms.md", "def told_again").told_again(order))
+    site.add(told_again(order))
     told = [[str(message) for message in get_messages(click(name="tea").wsgi_request)] for _ in range(2)]
     assert told == [[], ["Your order was placed once."]]
