@@ -4,6 +4,14 @@
 tenant or opens a transaction. ``request`` is Celery's context of the running task, on which this module notes its state
 under names such as ``SENT``. A staged task has a *row* in the outbox, from which the sweeper sends a *copy* of its
 message if that seems lost.
+
+Celery sets these limits:
+
+- Set ``serializer`` on the task itself, because retries ignore one that was passed to ``apply_async()``.
+- With ``task_retry_on_worker_lost``, set ``max_retries``, because ``give_up_after`` does not count those retries.
+- On a broadcast queue, use ``once`` without ``IdempotentTask``, because each retry would go to every worker.
+- The exception of a soft time limit can get lost during a COMMIT, so a task that calls a function under ``once`` in a
+  loop should check the elapsed time itself.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Decide whether a view is asynchronous, and whether it needs the thread of its request for a claim."""
+"""Decide whether a view is asynchronous, and whether it needs the thread of its request for a claim.
+
+Before asgiref 3.12.1, a cancelled asynchronous view can block the event loop, as at the shutdown of Daphne or Granian.
+"""
 
 from __future__ import annotations
 

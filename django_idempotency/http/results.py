@@ -1,6 +1,9 @@
 """Send the result of an operation, which is recorded as plain JSON, in place of the response of its view.
 
 The view's renderer runs when the result is sent, so that it does not matter who has finished the operation.
+
+A header that the view sets itself, such as ``HX-Redirect`` of htmx, is not recorded, and is sent even after a decline.
+Pass it to ``op.finish`` instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Classify database errors in the same way for PostgreSQL, MariaDB, MySQL and SQLite."""
+"""Classify database errors in the same way for PostgreSQL, MariaDB, MySQL and SQLite.
+
+Only Django's exceptions are recognized, so a project must call psycopg's ``cursor.copy()`` inside ``with
+connection.wrap_database_errors:``, or an outage counts as a permanent error. django-dbconn-retry and PgCat change how a
+lost connection is reported, so under them an outage can give 500 instead of 503, and a task can fail without a retry.
+Django's CONN_HEALTH_CHECKS can replace the former.
+"""
 
 from __future__ import annotations
 

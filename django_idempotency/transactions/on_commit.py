@@ -1,4 +1,8 @@
-"""Run every ``on_commit`` hook once, after the last COMMIT. A retry is only replayed, so a skipped hook is lost."""
+"""Run every ``on_commit`` hook once, after the last COMMIT. A retry is only replayed, so a skipped hook is lost.
+
+A hook must not close the connection, which an operation would take for an outage. ``async_task()`` of django-q2 does so
+with the ORM broker, so call it directly in a phase, and not in a hook.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Such writes are usually committed with the view's 4xx. But an outcome rule, a webhook's policy or
 ``rollback_on_exception`` may roll them back, and sending a key must not give a caller unlimited guesses.
+
+Such a receiver is therefore called again after the rollback. A rollback does not undo a change in the cache, so a
+receiver that both writes a row and counts in the cache counts the failure twice. Count in a separate receiver that
+writes no row, which is not called again.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -32,7 +33,6 @@ from rest_framework_api_key.permissions import HasAPIKey
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy, scopes
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.notices import forget_warnings
-from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -155,6 +155,11 @@ def test_the_log_tells_of_a_failed_login_that_could_not_be_recorded_again(serve,
         authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
 
+    def count_failure(credentials, **kwargs):
+        name = f"failures:{credentials.get('username')}"
+        cache.add(name, 0)
+        cache.incr(name)
+
     def write_row(**_):
         is_second_call = not connection.in_atomic_block
         if writes_first or not is_second_call:
@@ -175,6 +180,11 @@ def test_a_failed_login_is_recorded_after_the_rollback_if_its_write_has_failed_b
             authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
 
+    def count_failure(credentials, **kwargs):
+        name = f"failures:{credentials.get('username')}"
+        cache.add(name, 0)
+        cache.incr(name)
+
     def write_row(**_):
         with transaction.atomic():
             Group.objects.create(name="failure")
@@ -187,28 +197,32 @@ def test_a_failed_login_is_recorded_after_the_rollback_if_its_write_has_failed_b
 
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
 @pytest.mark.parametrize(
-    ("rolls_back", "follows_guide", "count"), [(False, False, 1), (True, True, 1), (True, False, 2)]
+    ("rolls_back", "counts_apart", "count"), [(False, False, 1), (True, True, 1), (True, False, 2)]
 )
 def test_after_a_rollback_a_failed_login_is_counted_once_only_by_a_receiver_that_writes_no_row(
-    serve, ann, mode, rolls_back, follows_guide, count
+    serve, ann, mode, rolls_back, counts_apart, count
 ):
     def pay_out(view, request):
         authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
 
+    def count_failure(credentials, **kwargs):
+        name = f"failures:{credentials.get('username')}"
+        cache.add(name, 0)
+        cache.incr(name)
+
     def write_row(**_):
         Group.objects.create(name="failure")
-        if not follows_guide:
-            recipe.count_failure(credentials={"username": "ann"})
+        if not counts_apart:
+            count_failure(credentials={"username": "ann"})
 
     cache.clear()
-    recipe = run_recipe("other-packages.md", "user_login_failed")
-    if not follows_guide:
-        user_login_failed.disconnect(recipe.count_failure)
+    if counts_apart:
+        user_login_failed.connect(count_failure)
     user_login_failed.connect(write_row)
     status = serve({"mode": mode, "rollback_on_exception": rolls_back}, ann, post=pay_out)().status_code
     user_login_failed.disconnect(write_row)
-    user_login_failed.disconnect(recipe.count_failure)
+    user_login_failed.disconnect(count_failure)
     assert (status, Group.objects.count(), cache.get("failures:ann")) == (403, 1, count)
 
 
@@ -258,7 +272,7 @@ class TestClientCredentialsBesideGuests:
         assert "client credentials" not in caplog.text
 
     def test_a_partner_gets_a_replay_from_a_view_that_overrides_allow_anonymous(self, serve, credentials, settings):
-        settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
+        settings.IDEMPOTENCY = {"SCOPE": "django_idempotency.scopes.by_user_or_session", "ALLOW_ANONYMOUS": True}
         post = serve(allow_anonymous=False)
         first = post(credentials=credentials)
         retry = post(credentials=credentials)
@@ -291,8 +305,8 @@ class TestGuestsBehindOneApiKey:
     def test_by_user_in_the_policy_names_a_partner_although_the_settings_are_for_guests(
         self, serve, credentials, settings
     ):
-        settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
-        policy = run_recipe("scopes.md", "scope=by_user,").idempotency_policy
+        settings.IDEMPOTENCY = {"SCOPE": "django_idempotency.scopes.by_user_or_session", "ALLOW_ANONYMOUS": True}
+        policy = IdempotencyPolicy(scope=scopes.by_user, allow_anonymous=False)
         post = serve(idempotency_policy=policy, authentication_classes=[], permission_classes=[HasAPIKey])
         assert [post(credentials=credentials).status_code for _ in "ab"] == [201, 201]
         assert Group.objects.count() == 1
@@ -383,7 +397,7 @@ class TestKnox:
         assert Group.objects.count() == 2
 
     def test_two_tills_that_number_their_receipts_each_sell_once_with_per_token(self, serve, ann):
-        policy = run_recipe("scopes.md", "per_token").idempotency_policy
+        policy = IdempotencyPolicy(scope=partial(scopes.by_credential, per_token=True))
         post = serve(idempotency_policy=policy, authentication_classes=[TokenAuthentication])
         north, south = (f"Token {AuthToken.objects.create(ann)[1]}" for _ in "ab")
         first, other, retry = (post(key="receipt-1", credentials=each) for each in (north, south, north))
