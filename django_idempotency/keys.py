@@ -44,7 +44,13 @@ class KeyFinder:
 
 
 def from_header(name: str) -> KeyFinder:
-    """Find the key in this header, such as ``X-GitHub-Delivery``."""
+    """Find the key in this header, such as ``X-GitHub-Delivery``.
+
+    If only some clients use another header, let the policy's ``key`` read both, which still finds the earlier records:
+    ``from_header("Idempotency-Key")(request) or from_header("Retry-Token")(request)``. With a ``key``, the OpenAPI
+    schema does not list the header, REQUIRE_UUID does not apply, and PUT and DELETE are protected only if ``methods``
+    lists them.
+    """
     if name.upper().startswith("HTTP_"):
         raise ValueError(f"from_header: write {name!r} as clients send it, not as request.META has it.")
     meta_name = name_in_meta(name)

@@ -1,4 +1,7 @@
-"""Stop ``migrate`` from dropping a table that holds unfinished work."""
+"""Stop ``migrate`` from dropping a table that holds unfinished work.
+
+An unfinished operation may have had its effect in another system, which nobody could book without its record.
+"""
 
 from __future__ import annotations
 

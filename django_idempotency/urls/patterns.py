@@ -63,9 +63,20 @@ def protect(
 
     A view that is already protected keeps its own policy.
 
+    REST framework views get ``IdempotencyMixin``. Function views, and the handlers of Django's class-based views, get
+    ``idempotent_view``. Access mixins, decorators of ``dispatch()``, and Django's own access decorators around a view
+    still run for a replay. A check in a handler's body does not, and is not reported. Neither is an unknown decorator
+    on the handler of a REST framework view whose permissions refuse anonymous callers. Views of Django Ninja and
+    GraphQL are never protected, and the pages of the admin cause no error.
+
+    Each view class is replaced by a subclass of the same name, so a middleware must recognize a view by
+    ``isinstance()`` or by its name. The wrappers of ddtrace, Sentry, OpenTelemetry, New Relic and Elastic APM are
+    known. That of another tracer can cause an error, so load the URLconf under that tracer before you deploy.
+
     :param urls: the result of ``include()``, or a list of patterns such as ``router.urls``.
     :param exclude: view classes, view functions, names of URLs, and the dotted paths of views that cannot be protected.
-        In the name of a URL, ``*`` stands for any text.
+        A class also excludes its subclasses. The name of a URL may have its namespaces or not, and ``*`` in it stands
+        for any text, as in ``"staff:*"``.
     :param strict: raise an error if a view cannot be protected and is not excluded. With False, such a view stays
         unprotected, a system check reports it, and each request with a key that reaches it is counted.
     :param fields: fields of the policy. They replace those of ``policy``.

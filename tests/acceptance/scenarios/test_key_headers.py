@@ -7,9 +7,8 @@ import re
 import pytest
 from asgiref.sync import async_to_sync
 
-from django_idempotency import testing
-from django_idempotency.keys import from_body
-from tests.support.repository.recipes import run_recipe
+from django_idempotency import IdempotencyPolicy, testing
+from django_idempotency.keys import from_body, from_header
 from tests.support.repository.walkthrough import REPOSITORY
 
 from .shared_checks import OTHER, assert_reads_the_other_header
@@ -90,11 +89,14 @@ def test_the_test_clients_add_no_key_that_would_hide_the_one_in_another_header(s
     assert_replays(again, first)
 
 
-def test_the_recipe_for_both_headers_finds_the_records_from_before_it(site):
+def test_a_key_function_for_both_headers_finds_the_records_from_before_it(site):
+    def read_key(request):
+        return from_header("Idempotency-Key")(request) or from_header("Retry-Token")(request)
+
     site.add(viewset(Handling(answers()), {}))
     first = site.send("a-key")
     site.urlpatterns.clear()
-    policy = run_recipe("roll-out.md", "either_header").either_header
+    policy = IdempotencyPolicy(key=read_key)
     site.add(viewset(Handling(answers()), {}, idempotency_policy=policy))
     assert_replays(site.send("a-key"), first)
     assert_replays(site.send(None, headers={"Retry-Token": "a-key"}), first)

@@ -28,7 +28,6 @@ from django_idempotency.checks.registered import check_views
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.urls import protect
 from tests.integration.checks.endpoint_helpers import command, listed
-from tests.support.repository.recipes import run_recipe
 
 from .views import (
     LEFT,
@@ -244,10 +243,10 @@ def test_a_wrong_argument_is_refused(arguments, error, message):
         protect(**{"urls": [path("order/", order, name="order")]} | arguments)
 
 
-def test_the_recipe_protects_a_router_without_its_exclusions(serve, send, router):
+def test_a_router_is_protected_without_its_exclusions(serve, send, router):
     router.register("reports", namesake(Orders), basename="report")
     router.register("search", search := namesake(Orders), basename="search")
-    serve(run_recipe("whole-api.md", "router.urls", router=router, SearchViewSet=search).urlpatterns)
+    serve(protect(router.urls, IdempotencyPolicy(methods=["POST", "PATCH", "DELETE"]), exclude=["report-*", search]))
     assert listed(protected=True) == ["POST /orders/", "POST /orders/refund/"]
     assert_replayed(send("/orders/"), send("/orders/"))
 

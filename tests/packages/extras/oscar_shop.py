@@ -1,4 +1,4 @@
-"""A shop of django-oscar-api, protected as docs/how-to/whole-api.md says. It prints what its buyers get, as JSON."""
+"""A shop of django-oscar-api, protected for customers and guests. It prints what its buyers get, as JSON."""
 
 from __future__ import annotations
 
@@ -44,12 +44,15 @@ from django.test import Client  # noqa: E402
 from django.urls import include, path  # noqa: E402
 from oscar.test.factories import create_product  # noqa: E402
 
+from django_idempotency import IdempotencyPolicy  # noqa: E402
+from django_idempotency.scopes import by_user_or_session  # noqa: E402
+from django_idempotency.urls import protect  # noqa: E402
 from django_idempotency.urls.discovery.endpoints import find_endpoints  # noqa: E402
-from tests.support.repository.recipes import run_recipe  # noqa: E402
 
 Order = apps.get_model("order", "Order")
 
-urlpatterns = run_recipe("whole-api.md", "oscarapi", path=path, include=include).urlpatterns
+policy = IdempotencyPolicy(required=False, scope=by_user_or_session, allow_anonymous=True)
+urlpatterns = [path("api/", protect(include("oscarapi.urls"), policy, exclude=["api-login"]))]
 
 
 def make_customer():

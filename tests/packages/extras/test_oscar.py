@@ -10,13 +10,7 @@ import sys
 import pytest
 from django.db import connection
 
-from tests.support.repository.recipes import find_recipe
-
 BUYERS = ["customer", "guest with a cookie", "guest with a header"]
-
-
-def test_the_shop_is_protected_in_five_lines():
-    assert len([line for line in find_recipe("whole-api.md", "oscarapi").splitlines() if line]) <= 5
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="the shop needs an empty database of PostgreSQL")
