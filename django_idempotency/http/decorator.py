@@ -45,6 +45,17 @@ def idempotent_view(target: Any = None, /, **fields: Any) -> Any:
     Put decorators that check access, such as ``login_required``, above this one: the view does not run on a replay.
     Under a ``webhook_policy`` with ``verify``, the view is exempt from the middleware for CSRF and for required logins.
 
+    Decorators that set a flag for middleware, such as ``xframe_options_exempt``, also go above, so that a replay gets
+    the flag too. Those that change the response's content go below, so that the changed content is recorded. The key
+    belongs to ``request.user``, so pass a ``scope`` if a decorator identifies the caller without setting that.
+
+    On a class, it wraps ``dispatch``, and ignores an attribute ``idempotency_policy``. What a subclass does in its own
+    ``dispatch`` runs for each retry, as do its mixins, such as ``LoginRequiredMixin``. If you decorate only ``post``,
+    do so in the class that does the work: what a subclass does around ``super().post()`` runs for each retry too.
+
+    An exception such as ``Http404`` counts as a refusal. After any other, nothing is recorded, and a retry runs the
+    view again.
+
     This decorator reads the form's data, so set custom upload handlers in a decorator above it. If a handler changes
     the uploaded file, a retry can get 422. To compare the file as it was sent, put ``csrf_exempt`` above this decorator
     and ``csrf_protect`` below it.
