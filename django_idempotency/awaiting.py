@@ -2,6 +2,9 @@
 
 Claim, effect and seal share a transaction, so they need the same connection, and each thread has its own. Django runs
 the synchronous code of a request, such as its queries, in one thread. The claim and the seal run there too.
+
+A view runs to its end even if its client hangs up. If it were cancelled, a view that takes longer than its client waits
+would start again with each retry, and never finish.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Turn errors into RFC 9457 problem documents."""
+"""Turn errors into RFC 9457 problem documents.
+
+These refusals bypass the project's exception handler, because their status tells the client what to do next. A handler
+that turned each 422 into 400, for example, would give the client wrong advice.
+"""
 
 from __future__ import annotations
 

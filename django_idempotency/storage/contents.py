@@ -15,6 +15,11 @@ The outline shows a call's derived key, and whether it was answered or declined.
 can write to the table from deleting a record, or from replacing it with a plain one. Plain progress is encrypted when
 its operation is resumed under ENCRYPTION_KEYS. If only the secret of its fingerprint is missing, the sweeper finishes
 the operation, and a retry gets 503 before that, and 410 afterwards.
+
+The steps are in the record, and not in a table of steps, so that one UPDATE both records a step and checks that the
+worker still owns the record. The price is that the database rewrites all steps for each one. If the record may differ
+from what the worker knows, as after a take-over, a failover or an error, the worker sends all steps instead of
+appending.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A hook must not close the connection, which an operation would take for an outage. ``async_task()`` of django-q2 does so
 with the ORM broker, so call it directly in a phase, and not in a hook.
+
+The hooks run after the view, when the response is recorded. A project should bind their arguments with ``partial()``,
+because by then a loop variable has its last value, and a tenant's context has ended.
 """
 
 from __future__ import annotations
