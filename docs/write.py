@@ -14,8 +14,6 @@ import json
 import os
 import re
 import sys
-from argparse import SUPPRESS
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields
 from datetime import timedelta
@@ -39,7 +37,6 @@ if __name__ == "__main__":
 
     django.setup()
 
-from django.core.management import load_command_class  # noqa: E402
 from markdown_it import MarkdownIt  # noqa: E402
 
 from django_idempotency import IdempotencyPolicy, failpoints  # noqa: E402
@@ -114,7 +111,7 @@ def _as_html(path: Path) -> str:
     """The page as the package ships it, for readers who do not have the manual."""
     text = re.sub(r"<!-- .* -->\n", "", _PART.sub(partial(_write, page=path), path.read_text(encoding="utf-8")))
     # Other pages are not shipped. A reader who needs a payment guide is told its name.
-    text = re.sub(r"\[([^]]+)\]\((processors|stripe)\.md[^)]*\)", r"\1 (in the manual's page *\2*)", text)
+    text = re.sub(r"\[([^]]+)\]\((payments|stripe)\.md[^)]*\)", r"\1 (in the manual's page *\2*)", text)
     text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)
     text = text.replace("> [!WARNING]", "> **Warning:**").replace("> [!NOTE]", "> **Note:**")
     body = MarkdownIt().enable("table").render(text)
@@ -206,7 +203,7 @@ _EXPLAINED = {
 """Where a reader learns more about a setting, or about the field of the same name."""
 
 
-# --- errors and commands ---
+# --- errors and operations ---
 
 
 def problems() -> str:
@@ -264,29 +261,6 @@ def declaration() -> str:
         (f"`{name}`" + ("" if default is Parameter.empty else f" ({_shown(default)})"), described[name])
         for name, default in given.items()
     )
-
-
-def command(name: str) -> str:
-    """The purpose and the arguments of each subcommand. An argument that several share is described once."""
-    parser = load_command_class("django_idempotency", name).create_parser("manage.py", name)
-    # argparse has no other way to list subcommands and options.
-    (subcommands,) = (each.choices for each in parser._actions if isinstance(each.choices, dict))  # noqa: SLF001
-    options = {
-        title: [
-            (f"`{' '.join(filter(None, (*each.option_strings[:1], each.metavar)))}`", str(each.help))
-            for each in subcommand._actions[1:]  # noqa: SLF001 - the first one is --help
-            if each.help != SUPPRESS
-        ]
-        for title, subcommand in subcommands.items()
-    }
-    uses = Counter(option for each in options.values() for option in each)
-    shared = [option for option, count in uses.items() if count > 1]
-    parts = [_list(shared)]
-    for title, subcommand in subcommands.items():
-        parts += [f"## {title}", _summary(subcommand.description)]
-        if own := [option for option in options[title] if option not in shared]:
-            parts.append(_list(own))
-    return "\n\n".join(parts)
 
 
 def derived_keys() -> str:
@@ -413,7 +387,6 @@ PARTS: dict[str, Callable[..., str]] = {
     "released": released,
     "never-replayed": never_replayed,
     "failpoints": points,
-    "command": command,
     "derived-keys": derived_keys,
     "operation": declaration,
     "api": api,

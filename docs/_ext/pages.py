@@ -16,16 +16,59 @@ _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
 FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
 
-# The theme folds only the children of a page, so each group has a page. Its children are the links that begin the
-# items of its lists.
-LISTED = re.compile(r"^- \[[^\]]+\]\((?P<page>[\w./-]+)\.md\)", re.MULTILINE)
-GROUPS_OF_GUIDES = ["groups/views-and-tasks", "groups/defaults", "groups/payments", "groups/deploy", "groups/operate"]
-OTHER_GROUPS = ["reference/index", "explanation/index", "project/index"]
-GROUPS = [*GROUPS_OF_GUIDES, *OTHER_GROUPS]
 SIDEBAR = {
     "Start here": ["tutorial/index", "how-to/views", "how-to/clients", "how-to/testing", "how-to/production"],
-    "Guides": ["how-to/index", *GROUPS_OF_GUIDES],
-    "Look it up": OTHER_GROUPS,
+    "Guides": [
+        "how-to/roll-out",
+        "how-to/outcomes",
+        "how-to/scopes",
+        "how-to/tenants",
+        "how-to/secrets",
+        "how-to/forms",
+        "how-to/webhooks",
+        "how-to/frameworks",
+        "how-to/tasks",
+        "how-to/preconditions",
+        "how-to/other-packages",
+    ],
+    "Payments and other systems": [
+        "tutorial/card-payments",
+        "how-to/write-an-operation",
+        "how-to/resolvers",
+        "how-to/payments",
+        "how-to/stripe",
+        "how-to/stripe-checkout",
+        "how-to/existing-checkout",
+    ],
+    "Operate it": [
+        "how-to/databases",
+        "how-to/failover",
+        "how-to/sweeper",
+        "how-to/monitoring",
+        "how-to/runbook",
+        "how-to/support",
+        "how-to/symptoms",
+    ],
+    "Reference": [
+        "reference/settings",
+        "reference/api",
+        "reference/operations",
+        "reference/stripe",
+        "reference/headers",
+        "reference/problems",
+        "reference/checks",
+        "reference/words",
+    ],
+    "Background": [
+        "explanation/promise",
+        "explanation/limits",
+        "benchmark",
+        "changelog",
+        "security",
+        "explanation/architecture",
+        "contributing",
+        "project/development",
+    ],
 }
 
 
@@ -41,15 +84,12 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
     if docname == "index":
         for caption, pages in SIDEBAR.items():
             text += _toctree(pages, caption)
-    if docname in GROUPS:
-        text += _toctree(LISTED.findall(text))
     text = _BOX.sub(_as_admonition, text)
     source[0] = _DIAGRAM.sub(lambda match: _inline(root, match), text)
 
 
-def _toctree(pages: list[str], caption: str | None = None) -> str:
-    options = [":hidden:", f":caption: {caption}"] if caption else [":hidden:"]
-    return "\n".join(["", "```{toctree}", *options, "", *pages, "```", ""])
+def _toctree(pages: list[str], caption: str) -> str:
+    return "\n".join(["", "```{toctree}", ":hidden:", f":caption: {caption}", "", *pages, "```", ""])
 
 
 def _as_admonition(match: re.Match[str]) -> str:

@@ -1,6 +1,5 @@
 """What the README and the indexes of the manual say about the package, and about the other pages."""
 
-import posixpath
 import re
 import runpy
 
@@ -35,9 +34,6 @@ def test_the_manual_starts_the_demo_with_the_command_of_the_readme():
 def test_each_page_is_in_the_sidebar_exactly_once():
     navigation = runpy.run_path(str(REPOSITORY / "docs/_ext/pages.py"))
     listed = [page for pages in navigation["SIDEBAR"].values() for page in pages]
-    for group in navigation["GROUPS"]:
-        links = navigation["LISTED"].findall(read(f"docs/{group}.md"))
-        listed += [posixpath.normpath(f"{group}/../{link}") for link in links]
     docs = REPOSITORY / "docs"
     pages = [path.relative_to(docs).with_suffix("").as_posix() for path in docs.rglob("*.md")]
     assert sorted(["index", *listed]) == sorted(pages)
