@@ -52,6 +52,7 @@ def refuse_to_drop_unfinished(using: str, plan: Sequence[tuple[Migration, bool]]
         raise CommandError(
             f"This would delete {' and '.join(losses)} from the database {using!r}, so no migration was unapplied. "
             "Finish that work with manage.py idempotency sweep, which also says what remains. "
+            "An unfinished operation may already have acted in another system, and could then never be booked. "
             f"To delete it for good, run migrate again with the environment variable {_FORCE}=1."
         )
 

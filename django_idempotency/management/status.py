@@ -187,7 +187,7 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
         yield "size", f"{gauges.size_bytes / 1024**2:.1f} MiB"
     if gauges.partitions_ahead_seconds is not None:
         yield "partitions", f"for {_format_seconds(gauges.partitions_ahead_seconds)}"
-    yield "last sweep", "unknown" if report.last_sweep is None else f"{format_duration(report.last_sweep)} ago"
+    yield "last sweep", "unknown" if report.last_sweep is None else f"at most {format_duration(report.last_sweep)} ago"
 
 
 def _format_seconds(seconds: float) -> str:

@@ -5,15 +5,7 @@ All go to the task ``sweep``, and their headers tell them from a scheduled sweep
 
 A fixed number of equal sweepers would save about 140 lines, and serve a healthy system as fast. But each of them calls
 a system that hangs, their messages pile up, and the project's other tasks wait longer. A lock that lets only
-``sweep_concurrency`` of them work at once mends little of that. These are one run each of ``tests.programs.outage
---payments 3000``, with a sweep every five seconds and ``sweep_concurrency=6`` on eight processes. The runs shared two
-busy cores, so compare them only with each other:
-
-- seconds from the bank's return to the last booking: 226 for this design, 186 for equal sweepers, 201 with the lock
-- seconds to the last receipt, an ordinary task in the same queue: 227, 244 and 244
-- longest lag of the receipts behind the bookings, in seconds: 31, 113 and 84
-- calls of sweepers that hung: 160, 523 and 404
-- most sweep messages in the queue: 20, 86 and 61
+``sweep_concurrency`` of them work at once mends little of that. ``tests.programs.outage`` measures all three.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from django.contrib.auth.models import User
 from django.db.models import QuerySet
 from django.shortcuts import get_object_or_404
 from django.utils.cache import add_never_cache_headers
-from rest_framework import mixins, status, viewsets
+from rest_framework import mixins, permissions, status, viewsets
 from rest_framework.decorators import action, api_view
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.request import Request
@@ -153,6 +153,7 @@ class OrderViewSet(IdempotencyMixin, mixins.RetrieveModelMixin, viewsets.Generic
     """The user's orders. For another user's order, the response is 404."""
 
     serializer_class = OrderSerializer
+    permission_classes = (permissions.IsAuthenticated,)
 
     def get_queryset(self) -> QuerySet[Order]:
         return Order.objects.filter(owner_id=self.request.user.pk)

@@ -155,11 +155,6 @@ def test_the_log_tells_of_a_failed_login_that_could_not_be_recorded_again(serve,
         authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
 
-    def count_failure(credentials, **kwargs):
-        name = f"failures:{credentials.get('username')}"
-        cache.add(name, 0)
-        cache.incr(name)
-
     def write_row(**_):
         is_second_call = not connection.in_atomic_block
         if writes_first or not is_second_call:
@@ -179,11 +174,6 @@ def test_a_failed_login_is_recorded_after_the_rollback_if_its_write_has_failed_b
         with suppress(IntegrityError):
             authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
-
-    def count_failure(credentials, **kwargs):
-        name = f"failures:{credentials.get('username')}"
-        cache.add(name, 0)
-        cache.incr(name)
 
     def write_row(**_):
         with transaction.atomic():
