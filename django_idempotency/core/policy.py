@@ -103,8 +103,8 @@ class IdempotencyPolicy:
     :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
         instead of getting 409 at once. The duplicate waits up to five seconds, or up to the ``max_wait`` that its view
         sets. By default, duplicates wait only in a view whose ``key`` is ``from_form``.
-    :param rollback_on_exception: roll back the view's writes whenever it raises, also if the exception becomes a 4xx.
-        By default, they stay as they would without a key.
+    :param rollback_on_exception: roll back the view's writes whenever it raises under a key, also if the exception
+        becomes a 4xx. By default, they stay as they would without a key.
     """
 
     required: bool | None = None

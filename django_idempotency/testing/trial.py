@@ -122,7 +122,8 @@ class Trial:
         if at_start < after_first_run < after_second_run:
             self._fail(
                 "The view sends mails or calls another system. Its first attempt was rolled back, and it did so again.",
-                "Do it in transaction.on_commit, or in an operation, which records its calls.",
+                "Do it in transaction.on_commit, or in an operation, which records its calls. A Celery task needs "
+                "neither: count its messages at the broker, since a mock of delay() does not wait for the commit.",
             )
 
     def try_voids(self) -> None:

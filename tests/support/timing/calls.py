@@ -10,5 +10,6 @@ def count_calls(work):
         work()
     calls = Counter()
     for entry in profile.getstats():
-        calls[entry.code.co_name] += entry.callcount
+        if not isinstance(entry.code, str):  # Newer Pythons list built-in functions too, by their names.
+            calls[entry.code.co_name] += entry.callcount
     return calls
