@@ -90,6 +90,9 @@ def test_whoever_clicks_on_pay_until_another_page_comes_is_charged_once(browser,
     browser.open(f"/orders/{order.pk}/pay/?{token}")
     type_code(browser, "123")
     click_until_another_page_comes(browser, "button")
-    assert browser.path == f"/orders/{order.pk}/"
+    # With a new token, each click is another request, and the last one may find the order taken by an earlier one.
+    queries = ["", "?changed"] if token == "new_token" else [""]
+    assert browser.path in [f"/orders/{order.pk}/{query}" for query in queries]
+    assert browser.driver.title in ("paying", "paid")
     eventually(Payment.objects.filter(status="paid").exists, "the order is paid")
     assert take_codes_sent_to_bank(browser) == ["123"]
