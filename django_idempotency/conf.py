@@ -375,6 +375,7 @@ class Settings:
         self._policy_defaults = {field: values[field.upper()] for field in fields if field.upper() in values}
         configured = getattr(django_settings, "IDEMPOTENCY", {})
         self._has_default_methods = "METHODS" not in configured
+        self.has_default_mode = "MODE" not in configured
         self.has_default_retention = "RETENTION" not in configured
 
     def __getattr__(self, name: str) -> Any:

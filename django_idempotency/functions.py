@@ -246,6 +246,10 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
     policy = build_policy(None, {"mode": IdempotencyMode.LEASED, **fields, "outcomes": OutcomeRules()})
     if policy.mode is IdempotencyMode.PHASED:
         raise PolicyError("@once: mode=PHASED is for operations. Put @once directly above @operation, without a mode.")
+    if policy.mode is IdempotencyMode.AT_MOST_ONCE:
+        raise PolicyError(
+            "@once: mode=AT_MOST_ONCE is for views. To call another system from a function, make it an operation."
+        )
 
     result_name = f"the result of {path}"
     encoder = partial(encode, path=result_name, in_order=False, for_column=False)

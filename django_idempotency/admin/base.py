@@ -43,6 +43,7 @@ CLAIM_STATES: dict[str, Any] = {
     "needs_review": ON_SCREEN["needs review"],
     "held": ON_SCREEN["held"],
     "stale": ON_SCREEN["stale"],
+    "interrupted": ON_SCREEN["interrupted"],
 }
 """The states by which unfinished records can be filtered: the value in the query string, and its label."""
 
@@ -89,6 +90,10 @@ def mark_state(key: Any) -> str:
     if state == "needs review":
         return format_html('<strong class="idempotency-undecided">{}</strong>', ON_SCREEN[state])
     return format_html("{}", ON_SCREEN[state])
+
+
+def may_read_bodies(request: HttpRequest) -> bool:
+    return request.user.has_perm("django_idempotency.view_body_idempotencykey")
 
 
 def databases_of(request: Any) -> tuple[str, ...]:

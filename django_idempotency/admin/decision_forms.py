@@ -16,7 +16,7 @@ from django.contrib import messages
 from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
-from ..core.states import ClaimVersion, IdempotencyMode
+from ..core.states import ROLLED_BACK_MODES, ClaimVersion, IdempotencyMode
 from ..core.values.documents import NotStorable, as_document
 from ..operations.answers import WITHOUT_CONTENT
 from ..operations.definitions import Happened
@@ -154,6 +154,9 @@ class SweepNow(ManualDecision):
     history = "Checked again."
     codename = "change_idempotencykey"
 
+    def applies_to(self, key: Any) -> bool:
+        return bool(key.mode != IdempotencyMode.AT_MOST_ONCE.value)
+
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         return _report(decisions.sweep_by_person(key._state.db, seen, note))
 
@@ -256,4 +259,4 @@ MANUAL_DECISIONS = (SweepNow(), CallSucceeded(), CallFailed(), Release(), Resolv
 def _has_saved_nothing(key: Any) -> bool:
     """Return `True` if a release leaves no effect in this database, since everything written under the key was rolled
     back. A LEASED view may have called another system."""
-    return key.steps is None and key.mode != IdempotencyMode.ATOMIC.value
+    return key.steps is None and key.mode in ROLLED_BACK_MODES

@@ -17,6 +17,7 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
 from ..core.errors import IdempotencyError
+from ..core.states import IdempotencyMode
 from ..recovery.support.display import (
     ROWS_STAY,
     describe_caller,
@@ -25,10 +26,11 @@ from ..recovery.support.display import (
     describe_scope,
     describe_steps,
     explain_refusal,
+    find_request_line,
     format_duration,
     format_time,
 )
-from .base import KeyPages, database_of
+from .base import KeyPages, database_of, may_read_bodies
 
 if TYPE_CHECKING:
     from ..recovery.decisions import Refusal
@@ -152,6 +154,7 @@ class DecisionPages(KeyPages):
             "request_name": describe_request(key),
             "about": _("%(request)s of %(caller)s, received %(age)s ago")
             % {"request": describe_request(key), "caller": describe_caller(key), "age": format_duration(key.age)},
+            "request_line": find_request_line(key) if may_read_bodies(request) else None,
             "decision": decision,
             "rows_stay": ROWS_STAY if decision.leaves_rows and key.operation else "",
             "form": form,
@@ -189,6 +192,8 @@ def _explain_closed_call(key: Any, decision: ManualDecision) -> str:
         return ""
     if not key.held_reason and not _has_expired(key):  # It is still running.
         return ""
+    if key.mode == IdempotencyMode.AT_MOST_ONCE.value:
+        return _("This request has no recorded steps. Look whether it took effect, and decide then.")
     return _(
         "No call waits for a result. One that a later step has used cannot be changed, because that could double an "
         "effect. Fix what stops the operation and choose “Check again now”, or choose “Record the answer” and correct "

@@ -15,7 +15,7 @@ from django.utils.translation import gettext as _, pgettext_lazy
 from ..core.causes import Cause
 from ..core.states import State
 from ..recovery.support.display import CAUSE_LABELS, ON_SCREEN, format_duration
-from ..storage.ages import claim_conditions, unfinished_keys
+from ..storage.ages import SLOT_SCOPE, claim_conditions, claims_in_flight
 from ..storage.causes import system_of_claim
 from ..transactions.state import time_limit
 from .base import CLAIM_STATES, database_of, databases_of
@@ -141,7 +141,8 @@ def lists_sealed(request: HttpRequest) -> bool:
 
 
 def _keep_unfinished(keys: Keys) -> Keys:
-    return keys & unfinished_keys(keys.db)
+    """Interrupted keys are listed too."""
+    return keys & claims_in_flight(keys.db).exclude(scope=SLOT_SCOPE)
 
 
 def _find_names(request: Any, model_admin: Any) -> list[dict[str, Any]]:

@@ -23,7 +23,7 @@ from ..models import IdempotencyKey
 from ..recovery.support import display
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
-from .base import PATIENCE, database_of
+from .base import PATIENCE, database_of, may_read_bodies
 from .contents import response_of
 from .decision_pages import DecisionPages
 
@@ -65,6 +65,7 @@ class SingleKeyPages(DecisionPages):
             "searched": display.describe_search(is_cut_short=repeats.is_cut_short) if repeats.is_searched else "",
             "is_partial": repeats.is_cut_short,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
+            "request_line": display.find_request_line(key) if may_read_bodies(request) else None,
             "told": describe_told(key),
             "events": tell_story(key),
             "references": find_references(key, self.admin_site, request),
@@ -81,7 +82,7 @@ class SingleKeyPages(DecisionPages):
     def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> Any:
         """Leave out what the record does not have."""
         shown = [name for name in self.fields if obj is None or _has(obj, name)]
-        if not request.user.has_perm("django_idempotency.view_body_idempotencykey"):
+        if not may_read_bodies(request):
             # The fingerprint is a hash of the request, so trying every PIN could reveal which one the request had.
             shown = [name for name in shown if name != "fingerprint_hex"]
             shown = ["body_size" if name == "body" else name for name in shown]

@@ -127,6 +127,12 @@ _IN_FLIGHT = {
         gettext_lazy("A sweeper finds out what happened, or the next retry does."),
     ),
     "held": Summary("open", gettext_lazy("Still checking: the outcome is unknown"), _WAIT),
+    "interrupted": Summary(
+        "open",
+        gettext_lazy("Interrupted: it may have taken effect"),
+        gettext_lazy("Something went wrong. Please don't send it again before we have looked whether it went through."),
+        gettext_lazy("A retry does not run it again. Look at your own rows, and at each system that the view calls."),
+    ),
     "needs review": Summary(
         "bad",
         gettext_lazy("Needs a decision"),

@@ -12,7 +12,7 @@ from ..check_ids import build_message
 from ..conf import current
 from ..core.states import State
 from ..models import IdempotencyKey
-from ..storage.ages import claims_in_flight
+from ..storage.ages import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.retention.chunks import split
 from .encryption_ids import needed_by_records, needed_by_staged_tasks
@@ -27,7 +27,7 @@ def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMes
     configured = {key.id for key in current().all_keys}
     needed = {
         "sealed records": _find_needed_by_sealed(alias, read_all=is_thorough),
-        "claims in flight": set(needed_by_records(claims_in_flight(alias))),
+        "claims in flight": set(needed_by_records(unfinished_keys(alias))),
         "staged tasks": set(needed_by_staged_tasks(alias)),
     }
     missing = set().union(*needed.values()) - configured

@@ -18,7 +18,10 @@ from time import monotonic
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.http import Http404
+from django.http.multipartparser import MultiPartParserError
 
 from ..core.errors import (
     BrokenTransaction,
@@ -65,6 +68,9 @@ from .failures import TransactionHealth
 
 logger = logging.getLogger("django_idempotency")
 
+CLIENT_ERRORS = (BadRequest, Http404, MultiPartParserError, PermissionDenied, SuspiciousOperation)
+"""Django makes a 4xx of these."""
+
 
 class HandlerResult(NamedTuple):
     """The result of a view or a function.
@@ -77,6 +83,8 @@ class HandlerResult(NamedTuple):
     :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
+    :param asks_for_retry: the response is a 503 with ``Retry-After``.
+    :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
     """
 
     status: int
@@ -86,6 +94,8 @@ class HandlerResult(NamedTuple):
     discard: Callable[[], None] = lambda: None
     may_have_saved: bool = False
     is_refusal: bool = False
+    asks_for_retry: bool = False
+    is_stream: bool = False
 
 
 class Reporter(NamedTuple):
@@ -113,6 +123,12 @@ class Claim:
 
     :param reporter: None for a sweeper, which has its own reports.
     """
+
+    wraps_handler = True
+    """Whether the claim controls the transactions of the handler. If not, the handler runs as without a key."""
+
+    after_lost_seal = "the writes of this attempt are rolled back"
+    """For the log."""
 
     ended: RequestOutcome | None = None
     """How the claim ended, if no response was sealed."""
@@ -272,8 +288,14 @@ class Claim:
         current_claim.set(self)
         shield_coroutines()
         self.begin()
-        self.guards.keep_locks()
+        if self.wraps_handler:
+            self.guards.keep_locks()
         self._arrival = arrival
+
+    @property
+    def is_outermost(self) -> bool:
+        """Whether no claim of a caller controls the transactions that this one runs in."""
+        return self.outer is None or not self.outer.wraps_handler
 
     def is_within(self, owner_token: UUID | None) -> bool:
         """Return whether this claim, or that of one of its callers, has this token."""
@@ -381,13 +403,14 @@ class Claim:
         except BaseException as error:
             self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
             raised = outcome_of(error)
-            if isinstance(error, SilentTooLong) and self.outer is None and self._is_worth_a_retry():
+            if isinstance(error, SilentTooLong) and self.is_outermost and self._is_worth_a_retry():
                 raise self._annotate_error(TransactionConflict()) from error
             if isinstance(error, IdempotencyError):
                 self._annotate_error(error)
             raise
         finally:
             self.is_over = True
+            self.stop_renewal()
             current_claim.set(self.outer)
             if self.writes:
                 self.writes.stop()
@@ -436,10 +459,8 @@ class Claim:
             coverage.make_in_emergency(self.store.alias, self.policy.retention, has_caller=self.transactions.has_caller)
             sealing = self._try_seal(response, durable)
         if sealing is Sealing.LOST:
-            logger.warning(
-                "%s was taken over, or the database has lost a commit; the writes of this attempt are rolled back.",
-                self.row.id,
-            )
+            message = f"%s was taken over, or the database has lost a commit; {self.after_lost_seal}."
+            logger.warning(message, self.row.id)
             self.ended = RequestOutcome.FENCED
             raise LeaseLost
         if sealing is not Sealing.SEALED:
@@ -504,11 +525,20 @@ def find_current_claim() -> Claim | None:
 
 
 def find_outermost_claim() -> Claim | None:
-    """Return the claim of the view or function that has called all others."""
+    """Return the claim whose transactions are around all others."""
     claim = find_current_claim()
-    while claim is not None and claim.outer is not None:
+    while claim is not None and not claim.is_outermost:
         claim = claim.outer
     return claim
+
+
+def note_effect() -> None:
+    """Call this after sending a task. A refusal that follows must be recorded, or its retry would send it again."""
+    claim = find_current_claim()
+    while claim is not None:
+        if claim.writes is not None:
+            claim.writes.note_effect()
+        claim = claim.outer
 
 
 def is_rolled_back(error: BaseException) -> bool:

@@ -26,6 +26,7 @@ from ..core.errors import (
     Held,
     IdempotencyError,
     InProgress,
+    Interrupted,
     KeyReused,
     StoreUnavailable,
     TooLate,
@@ -41,6 +42,7 @@ from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, Record
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..storage import store_for
+from ..storage.contents import write_request_line
 from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.schema import explain_schema, is_missing
@@ -74,7 +76,7 @@ def claim_key(
 ) -> Replay | Claim:
     """Claim the key of ``request``, so that its handler may run, or return the recorded response.
 
-    :param wait: in LEASED and PHASED mode, the seconds to wait for a running request with the same key.
+    :param wait: the seconds to wait for a running request with the same key, if its claim is committed.
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
     alias = database_for(policy, request.scope)
@@ -125,6 +127,10 @@ def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
         from .leased import LeasedClaim
 
         return LeasedClaim
+    if mode is IdempotencyMode.AT_MOST_ONCE:
+        from .at_most_once import AtMostOnceClaim
+
+        return AtMostOnceClaim
     phased: type[Claim] = load_hook(PHASED_CLAIM)
     return phased
 
@@ -132,10 +138,14 @@ def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
 def _is_inside_claim(attempt: Claim) -> bool:
     """Return whether the attempt has joined the transaction of an outer claim, which waits for the standby itself."""
     outer = find_current_claim() if attempt.transactions.has_caller else None
-    return outer is not None and outer.connection is attempt.connection and not outer.transactions.has_caller
+    if outer is None or not outer.wraps_handler:
+        return False
+    return outer.connection is attempt.connection and not outer.transactions.has_caller
 
 
 def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
+    may_need_person = policy.mode in (IdempotencyMode.AT_MOST_ONCE, IdempotencyMode.PHASED)
+    path = getattr(request.origin, "path", None) if may_need_person else None  # A function has none.
     return ClaimRow(
         id=record_id(request.scope, request.key),
         scope=request.scope,
@@ -148,6 +158,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         max_wait=policy.max_wait.total_seconds(),
         silence=current().RENEWAL_CAP.total_seconds(),
         retention=policy.retention.total_seconds(),
+        request_line=write_request_line(request.scope, request.key, request.content.method, path) if path else None,
     )
 
 
@@ -286,6 +297,8 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> Clai
     A committed claim holds no lock to wait for, so this polls. No transaction is open during the pauses.
     """
     answer = attempt.try_claim()
+    if answer.record is not None and _delete_if_expired(answer.record, attempt):
+        answer = attempt.try_claim()
     for _ in range(ceil(wait / _POLL_INTERVAL)):
         if answer.record is None or not _is_running(answer.record):
             break
@@ -293,6 +306,18 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> Clai
         sleep(_POLL_INTERVAL)
         answer = attempt.try_claim()
     return answer
+
+
+def _delete_if_expired(record: Record, attempt: Claim) -> bool:
+    """Delete an interrupted claim after its retention, so that its key is free whether or not a sweeper has run."""
+    if not record.is_interrupted or record.age < attempt.row.retention:
+        return False
+    from ..storage.interrupted import delete_if_expired
+
+    attempt.transactions.roll_back_keeping_connections()
+    delete_if_expired(attempt.store.alias, [record.id])
+    attempt.transactions.open()
+    return True
 
 
 def _is_running(record: Record) -> bool:
@@ -386,7 +411,12 @@ def _log_refusal(id: UUID, error: IdempotencyError) -> None:
 
 
 def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Replay | None:
-    """Return the response of a record that belongs to this request, or None if the record is in flight."""
+    """Return the response of a record that belongs to this request, or None if the record is in flight.
+
+    :raises Interrupted: also for another request, because a 422 would invite a new key.
+    """
+    if record.is_interrupted:
+        raise Interrupted
     if record.response is not None and record.missing_secret:
         # Not 503: the client would retry until the record has expired, and the request would run again.
         logger.error("%s cannot be replayed: %s.", record.id, record.missing_secret)

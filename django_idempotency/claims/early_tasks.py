@@ -107,7 +107,7 @@ def _check_django_q_task(task: Mapping[str, Any], **_: object) -> None:
 
 def _find_uncommitted_claim() -> Claim | None:
     claim = find_current_claim()
-    if claim is None:
+    if claim is None or not claim.wraps_handler:
         return None
     connection = connections[claim.store.alias]
     if not connection.in_atomic_block or within_test_case(connection):

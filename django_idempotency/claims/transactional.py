@@ -90,7 +90,7 @@ class TransactionalClaim(Claim):
     def begin(self) -> None:
         used = [block.connection for block in self.transactions.blocks.values()]
         # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
-        if self.outer is None:
+        if self.is_outermost:
             for connection in used:
                 db.set_errors(connection, False)
         self.writes = Writes(used)

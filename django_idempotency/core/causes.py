@@ -45,6 +45,9 @@ class Cause(str, Enum):
     SWEEPER_KILLED = "sweeper_killed"
     """A sweep of this key has not ended."""
 
+    INTERRUPTED = "interrupted"
+    """A view in AT_MOST_ONCE mode has failed, or its worker is gone. The key ends with its retention."""
+
     OTHER = "other"
     """Another release has stored a reason whose cause this one cannot tell."""
 

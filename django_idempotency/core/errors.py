@@ -260,6 +260,20 @@ class BrokenTransaction(IdempotencyError):
         return ". ".join(map(str, (self.title, *self.args)))
 
 
+class Interrupted(IdempotencyError):
+    """A view in AT_MOST_ONCE mode has failed or was killed. It may have acted, so it does not run again."""
+
+    status = 500  # Not 409, which a client would repeat, or take for a refusal by the view.
+    outcome = RequestOutcome.INTERRUPTED
+    fails_request = True
+    slug = "interrupted"
+    title = "The first request with this key was interrupted"
+    detail = (
+        "It may have taken effect, so it is not executed again. Look whether it took effect. Only if it did not, send "
+        "the request with a new key."
+    )
+
+
 class StoreUnavailable(_Retryable):
     """The key cannot be looked up or recorded, so nothing may run. ``reason`` is for the log, not for the client."""
 

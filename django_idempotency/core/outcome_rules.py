@@ -52,6 +52,9 @@ class OutcomeRules:
     ``Retry-After``. All other responses are recorded. So is a 4xx after the view has written, except 412 and 428,
     whereas a RELEASE from one of your rules always rolls the writes back.
 
+    In AT_MOST_ONCE mode, nothing is rolled back, so a key is released only if nothing was written. A 5xx releases it
+    only by one of your rules, or if it is a 503 with ``Retry-After``.
+
     An exception is judged by its own ``status_code``. For example, the REST framework's ``ValidationError`` has 400,
     so the decision is RELEASE even if your exception handler sends it as 422.
 

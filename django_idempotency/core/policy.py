@@ -59,7 +59,9 @@ class IdempotencyPolicy:
     :param methods: the HTTP methods that need a key. If you list them, here or in the settings, the key of any other
         method is ignored. If you do not, a PUT or DELETE needs no key, but is protected if it has one, except in PHASED
         mode and in a view with its own ``key`` or ``get_idempotency_key``.
-    :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
+    :param mode: how the request is divided into transactions: ATOMIC, LEASED, PHASED or AT_MOST_ONCE. The last
+        cannot roll back, so a webhook and a policy with ``rollback_on_exception`` refuse it. If the setting MODE has
+        it, they are ATOMIC.
     :param key: ``callable(request)`` that returns the key or None. Set this field if the key is not in the usual
         header. ``django_idempotency.keys`` has helpers for other headers, bodies and forms.
     :param scope: ``callable(request)`` that returns the owner of the key as a string. Without it, the authenticated
@@ -67,8 +69,8 @@ class IdempotencyPolicy:
     :param fingerprint: a :class:`FingerprintRules` that says which parts of a request must be the same in a retry.
     :param lease: how long a claim is valid unless its worker renews it. After a worker was killed, retries wait for at
         most this long.
-    :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
-        the other modes, ``duplicates_wait`` decides whether it waits. Keep this time below twice PostgreSQL's
+    :param max_wait: in ATOMIC and AT_MOST_ONCE mode, how long a duplicate waits for the first request, before it gets
+        409. In the other modes, ``duplicates_wait`` decides whether it waits. Keep this time below twice PostgreSQL's
         ``deadlock_timeout`` (1 s by default), or PostgreSQL may cancel the first request.
     :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
         ``@once`` has a default of seven days, and an operation keeps its record at least for its
@@ -139,6 +141,15 @@ class IdempotencyPolicy:
         if self.verify is not None and not self.methods:
             # Providers do not sign the method, and each method has its own keys. A copy of a delivery would run again.
             object.__setattr__(self, "methods", frozenset({"POST"}))
+        if self.mode is IdempotencyMode.AT_MOST_ONCE and self._needs_rollback(self.rollback_on_exception):
+            raise PolicyError(
+                "AT_MOST_ONCE mode cannot roll a view back, which webhook_policy and rollback_on_exception need. "
+                "Choose mode='atomic' for this view."
+            )
+
+    def _needs_rollback(self, rollback_on_exception: bool | None) -> bool:
+        """A provider cannot look whether an event took effect, so a delivery that has failed must run again."""
+        return bool(rollback_on_exception) or isinstance(self.fingerprint, EventRules)
 
     @cached_property
     def derived(self) -> dict[object, Any]:
@@ -164,6 +175,13 @@ class IdempotencyPolicy:
         if self.key or self.verify or isinstance(self.fingerprint, EventRules):
             values["require_uuid"] = False  # A provider chooses the ids of its events.
         values.update(self.set_fields())
+        if values["mode"] is IdempotencyMode.AT_MOST_ONCE and self._needs_rollback(values.get("rollback_on_exception")):
+            if self.mode is not None:
+                raise PolicyError(
+                    "AT_MOST_ONCE mode cannot roll a view back, which the setting ROLLBACK_ON_EXCEPTION needs. Set "
+                    "rollback_on_exception=False beside the mode, or choose mode='atomic'."
+                )
+            values["mode"] = IdempotencyMode.ATOMIC
         if values["retention"] > max_retention:
             raise PolicyError(
                 f"A retention of {spell_duration(values['retention'])} exceeds MAX_RETENTION "

@@ -12,7 +12,7 @@ class RequestOutcome(str, Enum):
     """What became of a request, of a sweep, or of a person's decision.
 
     Each request counts once when it arrives. If the request ran and no response was recorded, it also counts as
-    RELEASED, FENCED, HELD or UNAVAILABLE.
+    RELEASED, FENCED, HELD, INTERRUPTED or UNAVAILABLE.
     """
 
     NEW = "new"
@@ -63,10 +63,13 @@ class RequestOutcome(str, Enum):
     """Nothing was recorded, and a retry with its key runs again."""
 
     FENCED = "fenced"
-    """The request had lost its lease, and was rolled back."""
+    """The request had lost its lease. It was rolled back, unless its mode is AT_MOST_ONCE."""
 
     HELD = "held"
     """The outcome of the request is unknown. A sweeper or a person has to find it out."""
+
+    INTERRUPTED = "interrupted"
+    """A view in AT_MOST_ONCE mode has failed, or a retry of such a request got the problem interrupted."""
 
     GIVEN_UP = "given_up"
     """A call counted as declined, because no attempt was executed within ``give_up_after``."""

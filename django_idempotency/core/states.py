@@ -48,6 +48,14 @@ class IdempotencyMode(str, Enum):
     """The claim commits first. Then an operation commits one phase after the other, and calls other systems in
     between."""
 
+    AT_MOST_ONCE = "at_most_once"
+    """The claim commits first. The view runs as without a key, and not again after a failure or a kill."""
+
+
+ROLLED_BACK_MODES = (IdempotencyMode.LEASED, IdempotencyMode.PHASED)
+"""An unsealed claim of these modes has no effect but its recorded steps. ATOMIC is not among them: if others can see
+such a claim, it was committed without its seal, and perhaps with an effect."""
+
 
 @dataclass(slots=True)
 class RecordedResponse:
@@ -95,12 +103,20 @@ class Record:
     def is_vacant(self) -> bool:
         """Whether the lease has expired and nothing can have taken effect. A request with other content may then take
         the claim over, as it may claim a free key.
-
-        An ATOMIC claim is never vacant: if others can see it, it was committed without its seal, and perhaps with an
-        effect.
         """
-        has_expired = self.lease_left is not None and self.lease_left <= 0
-        return has_expired and self.progress is None and self.mode is not IdempotencyMode.ATOMIC
+        return self.lease_left is not None and self.lease_left <= 0 and not self.may_have_acted
+
+    @property
+    def may_have_acted(self) -> bool:
+        """Whether an effect of this claim may be committed."""
+        return self.progress is not None or self.mode not in ROLLED_BACK_MODES
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether this is a claim in AT_MOST_ONCE mode whose view has failed, or whose worker is gone."""
+        if self.mode is not IdempotencyMode.AT_MOST_ONCE or self.lease_left is None:
+            return False
+        return self.lease_left <= 0 or self.held_reason is not None
 
 
 class ClaimVersion(NamedTuple):
@@ -172,3 +188,10 @@ class ClaimRow:
     """How long the transaction of an ATOMIC claim may go without a statement. None: without a limit."""
     retention: float = 0.0
     """How far ahead a record of this key is expected to expire. A later one is found too, but more slowly."""
+    request_line: bytes | None = field(default=None, repr=False)
+    """The encrypted method and path, if a person may have to find out what the request was about."""
+
+    @property
+    def stale_after(self) -> float | None:
+        """How long after its lease sweepers must leave the claim alone. None: for the setting STALE_AFTER."""
+        return self.retention if self.mode is IdempotencyMode.AT_MOST_ONCE else None

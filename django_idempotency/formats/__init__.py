@@ -1,7 +1,7 @@
 """Read what earlier formats have stored. Each module is imported only when such a record may be met.
 
-A small rule for an old record is in the module that applies the rule. Today's code writes format 8, which has the
-tables of format 7, and differs in what they hold:
+A small rule for an old record is in the module that applies the rule. Formats 8 and 9 have the tables of format 7, and
+differ in what they hold. Since format 8:
 
 - A fingerprint has scheme 102: keyed, with the sender, and of the JSON that msgspec writes. That of a ``@once`` call is
   made of one hash for each argument (``core/spellings.py``).
@@ -9,4 +9,10 @@ tables of format 7, and differs in what they hold:
 - With ENCRYPTION_KEYS, each step of an operation is encrypted on its own, so that a write can append one.
 - A refusal that may be corrected has notes among its headers, and a second record while a correction runs.
 - A held Celery message is an encrypted row of ``idempotency_staged_task``, with a kind of its own.
+
+Today's code writes format 9, which adds:
+
+- The mode ``at_most_once``. Format 8 cannot read such a record, so its workers refuse the key, and its sweepers release
+  nothing. The claim has its retention in ``stale_after``.
+- An unfinished record of that mode, or of PHASED mode, has its method and path in ``response_body``, encrypted.
 """

@@ -6,19 +6,14 @@ write. Django makes the 403 only after the exception has left the claim's transa
 
 from __future__ import annotations
 
-from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
-from django.http import Http404, HttpRequest
-from django.http.multipartparser import MultiPartParserError
+from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
-from ..claims.claim import Claim
+from ..claims.claim import CLIENT_ERRORS, Claim
 from ..internals.django import db, handlers
 from ..transactions.held_work import held_work
 from ..transactions.writes import Writes
 from .recording import is_refusal
-
-CLIENT_ERRORS = (BadRequest, Http404, MultiPartParserError, PermissionDenied, SuspiciousOperation)
-"""Django makes a 4xx of these."""
 
 
 def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> HttpResponseBase | None:

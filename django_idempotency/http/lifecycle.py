@@ -23,7 +23,7 @@ from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.functional import SimpleLazyObject
 
-from ..claims.claim import Claim, find_current_claim
+from ..claims.claim import CLIENT_ERRORS, Claim, find_current_claim
 from ..claims.claiming import Replay, claim_key, report_outage
 from ..claims.keyed_request import KeyedRequest
 from ..core.errors import IdempotencyError, ResponseNotStored, fails_whole_request
@@ -37,7 +37,7 @@ from ..transactions.errors import is_connection_failure
 from ..transactions.on_commit import report_after_commits
 from ..transactions.request import RequestTransactions
 from .bodies import stop_buffering
-from .exceptions import CLIENT_ERRORS, respond_to_refusal
+from .exceptions import respond_to_refusal
 from .plan import Plan
 from .problems import problem_response
 from .reading import Reader, read
@@ -198,7 +198,7 @@ class FrameworkAdapter(Reader):
     def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:
         if threading.get_ident() != self._thread and plan.policy.mode is not IdempotencyMode.PHASED:
             raise ImproperlyConfigured(
-                "The handler is called in another thread, so its writes would not commit with the record of its key. "
+                "The handler is called in another thread, whose database connections the claim cannot follow. "
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
         self.scope_and_key = keyed.scope, keyed.key

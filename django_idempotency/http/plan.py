@@ -26,7 +26,7 @@ class Plan(NamedTuple):
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
     :param reads_age: a request may say when it was first sent, in a header or by a key that is a UUID of version 7.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
-    :param double_click_wait: the seconds that a duplicate waits for a running request in LEASED or PHASED mode.
+    :param double_click_wait: the seconds that a duplicate waits for a running request whose claim is committed.
     :param is_optional: the method is not among those of the policy, and is protected only if its client sends a key.
     """
 

@@ -19,6 +19,7 @@ from django.utils.translation import gettext as _, pgettext
 
 from ..conf import current
 from ..core import errors
+from ..internals.django.responses import skip_error_log
 from ..keys import from_form
 
 logger = logging.getLogger("django_idempotency")
@@ -53,6 +54,8 @@ def problem_response(error: errors.IdempotencyError, *, html: bool = False) -> H
             response[name] = value
     if isinstance(error, errors.MethodNotAllowed):
         response["Allow"] = ", ".join(error.allowed)
+    if isinstance(error, errors.Interrupted) and error.__cause__ is None:
+        skip_error_log(response)  # Each retry would be mailed to the admins, although nothing has failed in it.
     response["Cache-Control"] = "no-store"
     return response
 
@@ -101,6 +104,9 @@ def _advise(error: errors.IdempotencyError) -> tuple[str, str] | None:
             "processed before you send it again."
         )
         return _("Please reload this page in a moment"), text
+    if isinstance(error, errors.Interrupted):
+        text = _("Check first whether it was processed. If it was not, open its page anew, and send it again.")
+        return _("This form may or may not have been processed"), text
     if isinstance(error, errors.KeyReused) and error.is_unfinished:
         text = _("What you sent first may still go through, without your changes. Please don't send it again.")
         return _("This form was sent before, and is still being processed"), text

@@ -74,7 +74,7 @@ def render_and_classify(
 
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
-            session.save_with_effect()
+            session.save_with_effect(is_committed=not claim.wraps_handler)
         recorded = _capture(plan, represent(final) if represent else final, claim)
         if needs_middleware and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
@@ -90,7 +90,17 @@ def render_and_classify(
         judged_as = 400
     # A client corrects a refused request. A webhook's provider sends the same event again, and that must run.
     is_refused = is_refusal(status, exception) and not plan.is_webhook
-    return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success, is_refused)
+    return final, HandlerResult(
+        status,
+        record,
+        exception,
+        judged_as,
+        discard=partial(discard, final),
+        may_have_saved=is_success,
+        is_refusal=is_refused,
+        asks_for_retry=status == 503 and final.has_header("Retry-After"),
+        is_stream=final.streaming,
+    )
 
 
 def is_refusal(status: int, exception: BaseException | None) -> bool:

@@ -21,7 +21,7 @@ from django.db.models import Q
 
 from ..core.scope import escape_principal
 from ..core.wording import number_of
-from ..storage.ages import claims_in_flight
+from ..storage.ages import claims_in_flight, interrupted_keys
 from ..storage.callers import of_scope
 from ..storage.retention import chunks, forgetting
 from . import reports
@@ -66,6 +66,7 @@ def run(output: Output, options: Options) -> None:
         in_flight = forgetting.find_in_flight(alias, scope)
         for chunk in output.track(alias, chunks.split(connections[alias])):
             report.forgotten += act(chunk, scope)
+        report.forgotten += act(interrupted_keys(alias), scope)  # They have the path of their request.
         in_flight += forgetting.find_in_flight(alias, scope)
         report.in_flight = [str(claim) for claim in dict.fromkeys(in_flight)]
         if not (report.forgotten or in_flight):

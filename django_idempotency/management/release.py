@@ -33,6 +33,10 @@ _IF_BEGUN = (
     "If it happened, record the answer in the admin; a sweep may do so by itself. If it did not "
     "happen and no longer can, release the key with --whatever-happened --reason TEXT."
 )
+_IF_INTERRUPTED = (
+    "manage.py idempotency show --body prints its path. If it took effect, record the answer in the admin. If it did "
+    "not, release the key with --whatever-happened --reason TEXT."
+)
 _IF_WRONG_RESULT = (
     'If a function under @once has recorded a wrong result, follow "Run a task again" in the runbook. '
     "Your static files have a copy: django_idempotency/runbook.html#run-a-task-again"
@@ -145,7 +149,7 @@ def _explain(refusal: Refusal, record: Any) -> str:
         if refusal is Refusal.ALIVE:
             return f"{reason} (left: {describe_lease(record)})"
     if refusal is Refusal.BEGUN:
-        return f"{reason} {_IF_BEGUN}"
+        return f"{reason} {_IF_INTERRUPTED if find_state(record) == 'interrupted' else _IF_BEGUN}"
     if refusal is Refusal.SEALED and _is_of_plain_function(record):
         return f"{reason} {_IF_WRONG_RESULT}"
     return reason

@@ -50,6 +50,7 @@ class ShowReport(reports.DatabaseReport):
             if record.pk in self.bodies:
                 name, text = _read_body(self.bodies[record.pk])
                 facts[name] = text
+                facts["request"] = record.request_line
             records.append(facts)
         return {"database": self.database, "records": records, "error": self.error}
 
@@ -66,7 +67,11 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="how long to search each database (default: 60)",
     )
     reports.add_arguments(parser)
-    parser.add_argument("--body", action="store_true", help="print the stored body too, which may be anybody's data")
+    parser.add_argument(
+        "--body",
+        action="store_true",
+        help="print the body too, or an unfinished request's path; both may be anybody's data",
+    )
 
 
 def run(output: Output, options: Options) -> None:
@@ -101,12 +106,14 @@ def run(output: Output, options: Options) -> None:
 
 
 def _add_bodies(report: ShowReport) -> None:
+    for record in report.records:
+        record.request_line = display.find_request_line(record)
     ids = [record.pk for record in report.records]
     found = IdempotencyKey.objects.using(report.database).filter(pk__in=ids)
     rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
     for pk, status, headers, body in rows:
         try:
-            report.bodies[pk] = read_response(pk, status, headers or (), body).body
+            report.bodies[pk] = None if status is None else read_response(pk, status, headers or (), body).body
         except CannotDecrypt as error:
             report.error = f"the body of {pk} cannot be read: {error}"
 
@@ -231,6 +238,12 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
         left = display.format_duration(abs(record.kept_for))
         yield "kept", f"for {left}" if record.kept_for > timedelta(0) else f"expired {left} ago"
         return
+    yield from _fields_of_unfinished(record)
+
+
+def _fields_of_unfinished(record: Any) -> Iterator[tuple[str, object]]:
+    if line := getattr(record, "request_line", None):
+        yield "request", line
     yield "lease", display.describe_lease(record)
     for step in display.describe_steps(record):
         yield "step", step

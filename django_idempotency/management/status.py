@@ -178,6 +178,8 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
     yield "held", str(sum(each.held for each in report.claims))
     yield "stale", _describe_stale(report, gauges)
     yield "needs review", str(sum(each.needs_review for each in report.claims))
+    if gauges.interrupted:
+        yield "interrupted", f"{gauges.interrupted}, which end with their retention"
     if gauges.staged_tasks:
         age = _format_seconds(gauges.oldest_task_seconds)
         yield "unsent tasks", f"{gauges.staged_tasks}, {gauges.failed_tasks} failed, the oldest for {age}"

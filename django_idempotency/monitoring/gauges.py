@@ -12,7 +12,7 @@ from django.db.models import Count, Q
 
 from ..outbox.staged_tasks import measure_backlog
 from ..storage import store_for
-from ..storage.ages import claim_state, is_stale, needs_review, unfinished_keys
+from ..storage.ages import claim_state, interrupted_keys, is_stale, needs_review, unfinished_keys
 from ..storage.retention import partitions
 from ..transactions.state import time_limit
 from .history import age_of_oldest, endpoint_of_scope
@@ -39,6 +39,7 @@ class Gauges:
     staged_tasks: int = field(default=0, metadata={"help": "Staged tasks that are not sent yet."})
     failed_tasks: int = field(default=0, metadata={"help": "Staged tasks that could not be sent."})
     oldest_task_seconds: float = field(default=0, metadata={"help": "Age of the oldest staged task; 0 without one."})
+    interrupted: int = field(default=0, metadata={"help": "Requests in AT_MOST_ONCE mode that have no response."})
 
 
 # pg_stat_get_live_tuples counts rows as they are written, and forgets them in a crash; reltuples is as old as the last
@@ -61,6 +62,7 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
             stale=Count("pk", filter=Q(is_stale())),
             needs_review=Count("pk", filter=needs_review()),
         )
+        found["interrupted"] = interrupted_keys(connection.alias).count()
         backlog = measure_backlog(connection.alias)
         if store_for(connection.alias).partitioned:
             with connection.cursor() as cursor:

@@ -26,7 +26,7 @@ from typing import Any
 
 from django.db import connections
 
-from ..claims.claim import Claim, find_current_claim
+from ..claims.claim import Claim, find_current_claim, note_effect
 from ..core.contexts import contextmanager
 from ..internals.django import db
 from ..internals.django.querysets import is_caught_by_orm
@@ -62,7 +62,7 @@ def send_or_hold(
     claims = [claim for claim in _find_claims() if _is_in_transaction(claim)]
     if not claims or _is_sent_at_once.get() or not celery_held.may_hold(app, options) or not _must_wait(claims):
         result = send(**options)
-        _note_effect()
+        note_effect()
         return result
 
     result, call = celery_held.capture(app, send, name, args[0] if args else options.get("args"), options)
@@ -71,7 +71,7 @@ def send_or_hold(
         survives = _is_in_except_block(claims[0])
         _find_held_tasks(claims).add(call, survives_rollback=survives)
         if survives:
-            _note_effect()
+            note_effect()
     return result
 
 
@@ -132,13 +132,6 @@ def _find_held_tasks(claims: list[Claim]) -> HeldTasks:
     return held
 
 
-def _note_effect() -> None:
-    """A refusal that follows must be recorded, or its retry would send the message again."""
-    for claim in _find_claims():
-        if claim.writes is not None:
-            claim.writes.note_effect()
-
-
 @cache
 def _watch_results() -> None:
     from ..internals.celery_calls import watch_results
@@ -163,7 +156,7 @@ def _send_early(task: HeldTask) -> None:
         task.send_now()
     finally:
         if task.has_left:
-            _note_effect()
+            note_effect()
 
 
 def _find_held(task_ids: set[str]) -> list[HeldTask]:

@@ -9,7 +9,7 @@ from uuid import uuid4
 from django.db import connections
 from django.db.transaction import TransactionManagementError
 
-from ..claims.claim import current_claim, find_current_claim
+from ..claims.claim import current_claim, find_current_claim, note_effect
 from ..conf import current
 from ..failpoints import hit_failpoint
 from ..internals.django import db
@@ -27,7 +27,8 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     """Send a task at least once after the transaction on the record's database commits. A rollback drops the task.
 
     Call it in a view, in a ``@once`` function, or in a function that ``op.phase`` or ``op.finish`` runs. Without a key,
-    the task is stored in the first of ``IDEMPOTENCY["DATABASES"]`` that has an open transaction, or else at once.
+    and in AT_MOST_ONCE mode, the task is stored in the first of ``IDEMPOTENCY["DATABASES"]`` that has an open
+    transaction, or else at once.
 
     For Celery, this calls ``apply_async()`` and stores the message, so an override of ``delay()`` is not called.
     Routers and publishing signals run here, also ``after_task_publish``, even if the transaction then rolls back.
@@ -61,7 +62,7 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
 
 def _choose_database() -> str:
     claim = find_current_claim()
-    if claim is None:  # A key may be optional.
+    if claim is None or not claim.wraps_handler:  # A key may be optional.
         aliases: tuple[str, ...] = current().DATABASES
         begun = [each.alias for each in connections.all(initialized_only=True) if db.find_blocks(each)]
         if begun and set(begun).isdisjoint(aliases):
@@ -84,6 +85,7 @@ class _StagedTaskHook(TaskHook):
 
     def _send(self) -> None:
         hit_failpoint("before_hooks")
+        note_effect()
         outer = current_claim.set(None)  # An eager task must not run under the key of its sender.
         try:
             send_committed(self.sender, self.row)

@@ -135,6 +135,8 @@ def sweep_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]) 
     store = store_for(alias)
     with _deciding(store, seen, note):
         record = _take_over(store, seen)
+        if record.mode is IdempotencyMode.AT_MOST_ONCE:  # A sweep would take it for expired, and release it.
+            raise Refused(Refusal.BEGUN)
     logger.warning("%s is swept on behalf of a person.", seen.id)
     shield_coroutines()
     # After the transaction, because the sweep may ask other systems.
@@ -246,7 +248,6 @@ def _find_reason(record: Record | None, seen: ClaimVersion, unless_begun: bool) 
         return Refusal.SEALED
     if record.lease_left is not None and record.lease_left > 0:
         return Refusal.ALIVE
-    has_begun = record.progress is not None or record.mode is IdempotencyMode.ATOMIC
-    if unless_begun and record.owner_token == seen.owner_token and has_begun:
+    if unless_begun and record.owner_token == seen.owner_token and record.may_have_acted:
         return Refusal.BEGUN
     return Refusal.CHANGED

@@ -303,7 +303,7 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
         # This claim is no request. It marks a row that a view with If-Match was changing when its worker died, and
         # held_reason names that row. Raise the row's version, so that its old ETag no longer matches.
         raise_version_of_mark(record.held_reason)
-    if record.progress is None:
+    if record.progress is None:  # In AT_MOST_ONCE mode, a claim becomes stale only when its retention has ended.
         if not claim.store.release(record.id, claim.row.owner_token):
             raise LeaseLost
         return SweepOutcome.RELEASED

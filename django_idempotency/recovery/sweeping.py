@@ -32,7 +32,7 @@ from ..operations.discovery import load_operations
 from ..outbox.resending import resend_overdue
 from ..outbox.sending import send_due
 from ..signals import report
-from ..storage import backlog, store_for
+from ..storage import backlog, interrupted, store_for
 from ..transactions.blocks import refuse_outer_block
 from ..transactions.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..transactions.errors import error_class
@@ -99,6 +99,7 @@ def prepare(alias: str) -> None:
     drop_if_read_only(connections[alias])
     repeat_if_broken(connections[alias], partial(_require_writable, alias))
     _record_history(alias)
+    interrupted.delete_expired(alias)  # One by one, the sweep would take hours for those of an outage.
     backlog.add_atomic_claims(alias)
     backlog.delete_past_deadlines(alias)
     # Reported even if nothing is stale: ``status`` has to know that a sweeper runs.

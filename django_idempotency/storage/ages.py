@@ -15,7 +15,7 @@ from django.db.models.functions import Coalesce, Greatest
 from django.db.models.lookups import Exact, GreaterThan, LessThanOrEqual
 
 from ..conf import current
-from ..core.states import State
+from ..core.states import IdempotencyMode, State
 from ..models import IdempotencyKey
 from .base import first_never
 from .dialects import Later, Now
@@ -41,8 +41,12 @@ def claims_in_flight(alias: str) -> Keys:
 
 
 def unfinished_keys(alias: str) -> Keys:
-    """Return the claims in flight that stand for work of the project."""
-    return claims_in_flight(alias).exclude(scope=SLOT_SCOPE)
+    """Return the claims in flight whose work is yet to be finished, by a worker, a sweeper or a person."""
+    return claims_in_flight(alias).exclude(scope=SLOT_SCOPE).exclude(is_interrupted())
+
+
+def interrupted_keys(alias: str) -> Keys:
+    return claims_in_flight(alias).filter(is_interrupted())
 
 
 def with_ages(keys: Keys) -> Keys:
@@ -59,6 +63,7 @@ def with_ages(keys: Keys) -> Keys:
 def claim_state() -> Case:
     """Return the state of a claim in flight, by its internal name rather than the admin's label."""
     return Case(
+        When(is_interrupted(), then=Value("interrupted")),
         When(needs_review(), then=Value("needs review")),
         When(held_reason__isnull=False, then=Value("held")),
         When(is_stale(), then=Value("stale")),
@@ -68,13 +73,24 @@ def claim_state() -> Case:
 
 def claim_conditions() -> dict[str, Q]:
     """Return the conditions of the states that claims in flight can be filtered by."""
-    states = ("held", "stale", "needs review")
+    states = ("held", "stale", "needs review", "interrupted")
     return {state.replace(" ", "_"): Q(Exact(claim_state(), state)) for state in states}
 
 
 def is_stale() -> Any:
     """Return whether a sweeper may take a claim over now. A claim that needs review, or is postponed, is not stale."""
     return LessThanOrEqual(_due(), Now())
+
+
+def is_interrupted() -> Q:
+    """Return the condition of ``Record.is_interrupted``. Nobody has to finish such a claim."""
+    has_ended = Q(lease_expires_at__lte=Now()) | Q(held_reason__isnull=False)
+    return Q(has_ended, mode=IdempotencyMode.AT_MOST_ONCE.value)
+
+
+def has_outlived_retention() -> Q:
+    """Return the condition of interrupted claims that have expired."""
+    return Q(~Q(is_left_to_owner()), mode=IdempotencyMode.AT_MOST_ONCE.value)
 
 
 def needs_review() -> Q:

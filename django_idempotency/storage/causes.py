@@ -7,7 +7,7 @@ from typing import Any
 from django.db.models import Case, CharField, Func, Q, Value, When
 
 from ..core.causes import OLD_WORDINGS, Cause, prefix_of
-from .ages import needs_review
+from .ages import is_interrupted, needs_review
 from .backlog_sql import SYSTEM_NAME
 from .dialects import Now
 
@@ -19,6 +19,7 @@ def cause_of_claim() -> Case:
     is_being_swept = Q(held_reason__startswith=prefix_of(Cause.SWEEPER_KILLED)) & ~needs_review()
     has_not_failed = Q(held_reason__isnull=True) | is_being_swept
     return Case(
+        When(is_interrupted(), then=Value(Cause.INTERRUPTED.value)),
         When(has_not_failed, lease_expires_at__gt=Now(), then=Value(Cause.RUNNING.value)),
         When(held_reason__isnull=True, then=Value(Cause.WORKER_GONE.value)),
         *[When(held_reason__startswith=prefix_of(cause), then=Value(cause.value)) for cause in Cause],

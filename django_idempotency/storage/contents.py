@@ -35,9 +35,10 @@ from django.db.models import Case, Expression, When
 from django.db.models.functions import Length
 
 from ..conf import current
+from ..core.keys import record_id
 from ..core.nesting import is_too_deep
 from ..core.states import RecordedResponse
-from .encryption import OVERHEAD, decrypt, encrypt
+from .encryption import OVERHEAD, CannotDecrypt, decrypt, encrypt
 
 if TYPE_CHECKING:
     from ..core.progress import Progress
@@ -60,10 +61,32 @@ def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview 
     return RecordedResponse(status, tuple((name, value) for name, value in headers), body)
 
 
+_LONGEST_PATH = 1000
+
+
+def write_request_line(scope: str, key: str, method: str, path: str) -> bytes:
+    """Return the column ``response_body`` of an unfinished record, which the seal overwrites.
+
+    It is encrypted, and lacks the query, because an address may contain a secret.
+    """
+    line = f"{method} {path[:_LONGEST_PATH]}".encode(errors="backslashreplace")
+    return encrypt(line, bound_to=f"{record_id(scope, key)} request")
+
+
+def read_request_line(scope: str, key: str, column: bytes | memoryview | None) -> str | None:
+    """Return the method and the path of an unfinished record, or None if it has none, or their secret is gone."""
+    if column is None:
+        return None
+    try:
+        return decrypt(bytes(column), bound_to=f"{record_id(scope, key)} request", may_be_plain=False).decode()
+    except CannotDecrypt:
+        return None
+
+
 def measure_body() -> Expression:
     """Return the SQL for the size of a body without its encryption."""
     added = Case(When(response_headers__0__encrypted__isnull=False, then=OVERHEAD), default=0)
-    return Length("response_body") - added
+    return Case(When(response_status__isnull=False, then=Length("response_body") - added))
 
 
 _DEEPEST_IN_MARIADB = 31

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 from uuid import UUID
@@ -19,7 +19,7 @@ from django.db import OperationalError, connections, models, transaction
 from django.db.models.expressions import RawSQL
 
 from ..core.contexts import contextmanager
-from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
+from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, Verdict
 from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
 from ..transactions import sqlstates
@@ -36,10 +36,10 @@ Result = TypeVar("Result")
 _INSERT = """
 INSERT INTO idempotency_key (
     id, state, scope, key, fingerprint, fingerprint_scheme, mode, owner_token, attempts, claimed_at, lease_expires_at,
-    sweeps
+    sweeps, stale_after, response_body
 ) VALUES (
     %(id)s, %(state)s, %(scope)s, %(key)s, %(fingerprint)s, %(fingerprint_scheme)s, %(mode)s, %(owner_token)s, 1,
-    %(claimed_at)s, %(lease_expires_at)s, 0
+    %(claimed_at)s, %(lease_expires_at)s, 0, %(stale_after)s, %(response_body)s
 ) ON CONFLICT (id) DO NOTHING
 """
 
@@ -88,7 +88,11 @@ class FlatStore(PortableStore):
         with transaction.atomic(using=self.alias):
             if begins:
                 self._send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-            return self.claim(claim, watch_transaction=begins)
+            with self._durably_if_needed(claim):
+                return self.claim(claim, watch_transaction=begins)
+
+    def _durably_if_needed(self, claim: ClaimRow) -> AbstractContextManager[None]:
+        return self._durably(claim.lease) if claim.mode is IdempotencyMode.AT_MOST_ONCE else nullcontext()
 
     def _insert(self, row: IdempotencyKey) -> bool:
         with connections[self.alias].cursor() as cursor:
@@ -111,7 +115,8 @@ class FlatStore(PortableStore):
         return self._server.backend_pids_in_transaction(connection)
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
-        return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
+        with self._durably_if_needed(claim):
+            return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
 
     def _append(self, columns: ProgressColumns, kept: int) -> tuple[models.Q, models.Expression]:
         appended = RawSQL(APPENDED_STEPS, columns.list_appended_arguments(kept))  # noqa: S611 - no user input

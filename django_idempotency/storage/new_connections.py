@@ -16,6 +16,7 @@ Persistent connections, Django's pool and PgBouncer always use the functions, wh
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from functools import lru_cache
@@ -23,16 +24,16 @@ from time import monotonic
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from django.db import Error as DatabaseFailure, connections
+from django.db import Error as DatabaseFailure, IntegrityError, connections
 
-from ..core.states import ClaimAnswer, ClaimRow, Record, State, Verdict
+from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, Sealing, State, Verdict
 from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
 from ..transactions import sqlstates
 from ..transactions.errors import is_cut_short, is_in_broken_transaction, sqlstate
 from ..transactions.state import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
-from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
+from .postgres import BEFORE_SEAL, DURABLY, PostgresStore, milliseconds
 from .round_trips import Extras, execute_after
 from .standbys import PRIMARY, primaries
 
@@ -87,10 +88,10 @@ WHERE id = %(id)s AND (expires_at IS NULL OR expires_at > clock_timestamp() AND 
 _INSERT = f"""
 INSERT INTO idempotency_key_in_flight (
     id, state, scope, key, fingerprint, fingerprint_scheme, mode, owner_token, attempts, claimed_at, lease_expires_at,
-    sweeps
+    sweeps, stale_after, response_body
 )
 SELECT %(id)s, 'in_flight', %(scope)s, %(key)s, %(fingerprint)s, %(scheme)s, %(mode)s, %(token)s, '1',
-    clock_timestamp(), clock_timestamp() + %(lease)s::interval, '0'
+    clock_timestamp(), clock_timestamp() + %(lease)s::interval, '0', %(stale_after)s, %(request_line)s
 WHERE current_setting({_FOUND}) = 'no' AND current_setting('transaction_isolation') = 'read committed'
 ON CONFLICT (id) DO NOTHING RETURNING true
 """
@@ -117,20 +118,23 @@ SELECT CASE WHEN current_setting('{setting}') = '0' OR current_setting('{setting
     set_config('tcp_keepalives_count', '3', true), set_config('tcp_user_timeout', '30000', true)
 """
 
+_SEAL = """
+UPDATE idempotency_key SET
+    state = 'sealed', lease_expires_at = NULL, sealed_at = clock_timestamp(),
+    expires_at = clock_timestamp() + %s::interval,
+    response_status = %s, response_headers = %s, response_body = %s,
+    parameters = NULL, steps = NULL, held_reason = NULL, held_at = NULL, sweep_after = NULL
+WHERE id = %s AND state::text = 'in_flight' AND owner_token = %s
+"""
+
+_SEAL_ALONE = f"{_SEAL} RETURNING {DURABLY}"
+
 # Plain SQL has no RAISE. If no row is sealed, asking for a setting that cannot exist keeps the COMMIT from running.
 # After that error, or if this misses a new partition, the function seals.
 _SEAL_AND_COMMIT = f"""
 SAVEPOINT {BEFORE_SEAL};
-SELECT 'idempotency_seal_v1'::regproc IS NULL,
-    CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END;
-WITH sealed AS (
-    UPDATE idempotency_key SET
-        state = 'sealed', lease_expires_at = NULL, sealed_at = clock_timestamp(),
-        expires_at = clock_timestamp() + %s::interval,
-        response_status = %s, response_headers = %s, response_body = %s,
-        parameters = NULL, steps = NULL, held_reason = NULL, held_at = NULL, sweep_after = NULL
-    WHERE id = %s AND state::text = 'in_flight' AND owner_token = %s RETURNING true
-)
+SELECT 'idempotency_seal_v1'::regproc IS NULL, {DURABLY};
+WITH sealed AS ({_SEAL} RETURNING true)
 SELECT current_setting('not sealed: lost') WHERE NOT EXISTS (SELECT FROM sealed);
 COMMIT
 """  # noqa: S608 - no user input
@@ -190,10 +194,18 @@ class NewConnectionStore(PostgresStore):
         self._has_called_function.add(connection.connection.pgconn)
         return super()._claim(claim, extras)
 
+    def _send_seal(self, statement: str, arguments: tuple[Any, ...], retention: float, least_steps: int) -> Sealing:
+        connection = connections[self.alias]
+        # In autocommit, a plain statement that fails leaves no broken transaction, so the function can follow.
+        if connection.get_autocommit() and not least_steps and self._is_new(connection):
+            with suppress(IntegrityError):  # The partition is missing.
+                if self._changed(_SEAL_ALONE, _order_for_seal(arguments, retention)):
+                    return Sealing.SEALED
+        return super()._send_seal(statement, arguments, retention, least_steps)
+
     def _send_seal_and_commit(self, cursor: Any, arguments: tuple[Any, ...], retention: float, lease: float) -> None:
         if self._is_new(cursor.db):
-            record_id, owner_token, *response = arguments
-            cursor.execute(_SEAL_AND_COMMIT, (f"{retention:f} s", *response, record_id, owner_token))
+            cursor.execute(_SEAL_AND_COMMIT, _order_for_seal(arguments, retention))
         else:
             super()._send_seal_and_commit(cursor, arguments, retention, lease)
 
@@ -207,13 +219,19 @@ class _RolledBack(Exception):
     """The statements have failed, and the transaction is as it was before them."""
 
 
+def _order_for_seal(arguments: tuple[Any, ...], retention: float) -> tuple[Any, ...]:
+    """Return the arguments of ``_SEAL`` for those of the function."""
+    record_id, owner_token, *response = arguments
+    return f"{retention:f} s", *response, record_id, owner_token
+
+
 def _is_persistent(connection: Any) -> bool:
     return bool(connection.settings_dict["CONN_MAX_AGE"] != 0 or connection.settings_dict["OPTIONS"].get("pool"))
 
 
 def _claim_plainly(connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAnswer | None:
     """Return the answer, or ``None`` if all statements have run and the function must decide."""
-    message = _claim_message(claim.max_wait, extras)
+    message = _claim_message(claim.max_wait, claim.mode, extras)
     had_errors = db.had_errors(connection)
     with connection.cursor() as cursor:
         try:
@@ -243,7 +261,7 @@ def _claim_plainly(connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAns
 
 
 @lru_cache
-def _claim_message(max_wait: float, extras: Extras) -> str:
+def _claim_message(max_wait: float, mode: IdempotencyMode, extras: Extras) -> str:
     statements = [
         f"SAVEPOINT {_SAVEPOINT}",
         _PREPARE,
@@ -251,7 +269,9 @@ def _claim_message(max_wait: float, extras: Extras) -> str:
         "SET LOCAL constraint_exclusion = off",  # The planner would read the CHECK of each partition in vain.
         *_CLAIM_QUERIES,
     ]
-    statements += ["COMMIT AND CHAIN"] if extras.commits else [_RESTORE, f"RELEASE SAVEPOINT {_SAVEPOINT}"]
+    if mode is IdempotencyMode.AT_MOST_ONCE:
+        statements.append(f"SELECT {DURABLY}")
+    statements += [extras.commit] if extras.commits else [_RESTORE, f"RELEASE SAVEPOINT {_SAVEPOINT}"]
     if extras.silence is not None:
         setting = "idle_in_transaction_session_timeout"
         statements.append(_LIMIT_SILENCE.format(setting=setting, limit=milliseconds(extras.silence)))
@@ -270,6 +290,8 @@ def _claim_arguments(claim: ClaimRow) -> dict[str, Any]:
         "mode": claim.mode.value,
         "token": claim.owner_token.hex,
         "lease": f"{claim.lease:f} s",
+        "stale_after": None if claim.stale_after is None else f"{claim.stale_after:f}",
+        "request_line": claim.request_line,
         # With a minute more, in case the clock of the database is ahead.
         "latest": (datetime.now(timezone.utc) + timedelta(seconds=claim.retention, minutes=1)).isoformat(),
     }

@@ -24,6 +24,7 @@ from django.db.models.lookups import Exact
 
 from ..core.errors import without_arguments
 from ..core.states import (
+    ROLLED_BACK_MODES,
     ClaimAnswer,
     ClaimRow,
     ClaimVersion,
@@ -92,6 +93,8 @@ class PortableStore:
             owner_token=claim.owner_token,
             claimed_at=now,
             lease_expires_at=now + timedelta(seconds=claim.lease),
+            stale_after=claim.stale_after,
+            response_body=claim.request_line,
         )
         return self._insert(row)
 
@@ -113,7 +116,7 @@ class PortableStore:
     def can_claim_and_begin(self) -> bool:
         return False
 
-    def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
+    def claim_and_begin(self, claim: ClaimRow, *, silence: float | None) -> ClaimAnswer:
         raise NotImplementedError
 
     def seal_and_commit(
@@ -140,7 +143,13 @@ class PortableStore:
         )
         if claim.mode is not IdempotencyMode.PHASED:
             seen = seen.filter(steps__isnull=True)
-        request = {"fingerprint": claim.fingerprint, "fingerprint_scheme": claim.fingerprint_scheme}
+        request = {
+            "fingerprint": claim.fingerprint,
+            "fingerprint_scheme": claim.fingerprint_scheme,
+            "response_body": claim.request_line,
+            "stale_after": claim.stale_after,
+            "held_reason": None,
+        }
         if record.progress:
             request = {}  # An operation that has begun stays that of its first request.
         taken = seen.update(
@@ -267,7 +276,7 @@ class PortableStore:
         return self._owned(id, owner_token).update(owner_token=new_token) == 1
 
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
-        nothing_happened = Q(steps__isnull=True) & ~Q(mode=IdempotencyMode.ATOMIC.value)
+        nothing_happened = Q(steps__isnull=True, mode__in=[mode.value for mode in ROLLED_BACK_MODES])
         return self._delete(self._as_seen(seen).filter(Q() if whatever_happened else nothing_happened))
 
     def now(self) -> float:

@@ -48,6 +48,15 @@ from .standbys import PRIMARY, primaries
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
+# An answered request, and a claim in AT_MOST_ONCE mode, must survive a crash. The operator decides about standbys.
+DURABLY = (
+    "CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END"
+)
+# The columns that the functions for claims know nothing of.
+_COMPLETE = f"""
+UPDATE idempotency_key_in_flight SET response_body = %s, stale_after = %s, held_reason = NULL
+WHERE id = %s AND owner_token = %s RETURNING CASE WHEN stale_after IS NOT NULL THEN {DURABLY} END
+"""  # noqa: S608 - no user input
 _HAND_OVER = "UPDATE idempotency_key_in_flight SET owner_token = %s WHERE id = %s AND owner_token = %s"
 _ADVANCE = "SELECT idempotency_advance_v1(%s, %s, %s, %s::jsonb, %s::jsonb, %s, %s, %s, %s, %s)"
 _APPEND = f"""
@@ -84,7 +93,7 @@ _AS_SEEN = "id = %s AND owner_token = %s AND lease_expires_at = %s AND lease_exp
 _TAKE_SEEN = _TAKE.format(condition=_AS_SEEN)
 _RELEASE_SEEN = (
     f"DELETE FROM idempotency_key_in_flight WHERE {_AS_SEEN}"  # noqa: S608 - no user input
-    " AND (%s OR (steps IS NULL AND mode <> 'atomic'))"
+    " AND (%s OR (steps IS NULL AND mode IN ('leased', 'phased')))"
 )
 
 # The savepoint before the seal: a seal that fails never reaches COMMIT.
@@ -139,26 +148,35 @@ class PostgresStore:
         return self._claim(claim, extras)
 
     def _claim(self, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
-        statement = _claim_statement(
-            claim.fingerprint_scheme, claim.mode, claim.lease, claim.max_wait, claim.retention, extras=extras
-        )
-        arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
+        completes = _is_incomplete(claim) and supports_multiple_statements(connections[self.alias])
+        terms = claim.fingerprint_scheme, claim.mode, claim.lease, claim.max_wait, claim.retention
+        statement = _claim_statement(*terms, extras=extras, completes=completes)
+        arguments: tuple[Any, ...] = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
+        if completes:
+            arguments += _completing_arguments(claim)
         row = self._row(statement, arguments, first=extras.before, may_begin=extras.may_begin)
         answer, body, backend_pid, primary = row
+        if answer == Verdict.CLAIMED and _is_incomplete(claim) and not completes:
+            self._changed(_COMPLETE, _completing_arguments(claim))
         if answer.startswith("{"):  # The function returns a record as JSON, or else the name of a verdict.
             return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), backend_pid, primary)
         return ClaimAnswer(Verdict(answer), backend_pid=backend_pid, primary=primary)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
         # In autocommit, the statement is a transaction of its own. In most projects that is READ COMMITTED.
-        answer = self.claim(claim)
         connection = connections[self.alias]
+        if claim.mode is IdempotencyMode.AT_MOST_ONCE and not connection.in_atomic_block:
+            return self._claim_in_read_committed(claim)  # Nobody may see it without its stale_after.
+        answer = self.claim(claim)
         if connection.connection.isolation_level is None:
             # OPTIONS sets no isolation level, so transactions use the same one as this statement. That saves a query.
             _reads_committed[connection.connection] = answer.verdict is not Verdict.WRONG_ISOLATION
         if answer.verdict is not Verdict.WRONG_ISOLATION or connection.in_atomic_block:
             return answer
-        with transaction.atomic(using=self.alias), connection.cursor() as cursor:
+        return self._claim_in_read_committed(claim)
+
+    def _claim_in_read_committed(self, claim: ClaimRow) -> ClaimAnswer:
+        with transaction.atomic(using=self.alias), connections[self.alias].cursor() as cursor:
             cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             return self.claim(claim)
 
@@ -170,7 +188,7 @@ class PostgresStore:
             and _reads_committed.get(connection.connection, True)
         )
 
-    def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
+    def claim_and_begin(self, claim: ClaimRow, *, silence: float | None) -> ClaimAnswer:
         answer = self._claim(claim, Extras(silence, commits=True))
         if answer.verdict is Verdict.WRONG_ISOLATION:
             _reads_committed[connections[self.alias].connection] = False
@@ -210,7 +228,11 @@ class PostgresStore:
             claim.lease,
             claim.max_wait,
         )
-        return bool(self._value(_TAKE_OVER, arguments))
+        if record.progress is not None or not _is_incomplete(claim):
+            return bool(self._value(_TAKE_OVER, arguments))
+        with transaction.atomic(using=self.alias):
+            is_taken = self._value(_TAKE_OVER, arguments)
+            return bool(is_taken and self._changed(_COMPLETE, _completing_arguments(claim)))
 
     def seal(
         self,
@@ -225,9 +247,12 @@ class PostgresStore:
     ) -> Sealing:
         statement = _seal_statement(retention, durable, lease, least_steps)
         try:
-            return Sealing(self._value(statement, _seal_arguments(id, owner_token, response)))
+            return self._send_seal(statement, _seal_arguments(id, owner_token, response), retention, least_steps)
         except BaseException as error:  # noqa: BLE001 - raised again
             raise without_arguments(error) from error.__cause__
+
+    def _send_seal(self, statement: str, arguments: tuple[Any, ...], retention: float, least_steps: int) -> Sealing:  # noqa: ARG002
+        return Sealing(self._value(statement, arguments))
 
     def seal_and_commit(
         self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float
@@ -366,16 +391,38 @@ class PostgresStore:
 
 @lru_cache
 def _claim_statement(
-    scheme: int, mode: IdempotencyMode, lease: float, max_wait: float, retention: float, *, extras: Extras
+    scheme: int,
+    mode: IdempotencyMode,
+    lease: float,
+    max_wait: float,
+    retention: float,
+    *,
+    extras: Extras,
+    completes: bool,
 ) -> str:
     terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {milliseconds(max_wait)}, '{retention:f} s'"
     call = f"idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"
+    backend_pid = "pg_backend_pid()" if extras.silence is None or extras.commits else _limit_silence(extras.silence)
+    statements = [f"SELECT answer, body, {backend_pid}, {PRIMARY} FROM {call}"]  # noqa: S608
+    if completes:
+        statements.append(_COMPLETE)
     if extras.commits:
-        claim = f"SELECT answer, body, pg_backend_pid(), {PRIMARY} FROM {call}"  # noqa: S608
-        return f"{claim}; COMMIT AND CHAIN; SELECT {_limit_silence(extras.silence)}"
-    backend_pid = "pg_backend_pid()" if extras.silence is None else _limit_silence(extras.silence)
-    claim = f"SELECT answer, body, {backend_pid}, {PRIMARY} FROM {call}"  # noqa: S608
-    return f"{claim}; {extras.savepoint}" if extras.savepoint else claim
+        statements.append(extras.commit)
+        if extras.silence is not None:
+            statements.append(f"SELECT {_limit_silence(extras.silence)}")
+    if extras.savepoint:
+        statements.append(extras.savepoint)
+    return "; ".join(statements)
+
+
+def _is_incomplete(claim: ClaimRow) -> bool:
+    """Return whether the claim needs ``_COMPLETE`` after a function has made it."""
+    return claim.request_line is not None or claim.stale_after is not None
+
+
+def _completing_arguments(claim: ClaimRow) -> tuple[Any, ...]:
+    stale_after = None if claim.stale_after is None else f"{claim.stale_after:f}"
+    return claim.request_line, stale_after, claim.id.hex, claim.owner_token.hex
 
 
 @lru_cache

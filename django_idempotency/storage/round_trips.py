@@ -32,7 +32,11 @@ class Extras(NamedTuple):
     savepoint: str | None = None
     """The SAVEPOINT statement that follows the claim."""
     commits: bool = False
-    """Whether to commit the claim, and begin the handler's transaction."""
+    """Whether to commit the claim. With ``silence``, the handler's transaction begins then."""
+
+    @property
+    def commit(self) -> str:
+        return "COMMIT" if self.silence is None else "COMMIT AND CHAIN"
 
     @property
     def may_begin(self) -> bool:

@@ -135,7 +135,7 @@ class Writes(db.TransparentWrapper):
                 self.has_failed_query |= db.count_blocks(connection) == transaction.blocks
                 self._failed = (*self._failed[-_MOST_UNREAD:], (connection, sql))
             if many:  # The rows before the faulty one may stay.
-                self._unread.append((connection, sql, -1, self._is_in_handler))
+                self.note_statement(connection, sql)
             raise
         # From the driver's cursor, because the look-up through Django's wrapper is slow.
         self._unread.append((connection, sql, context["cursor"].cursor.rowcount, self._is_in_handler))
@@ -144,7 +144,11 @@ class Writes(db.TransparentWrapper):
         return result
 
     def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:  # noqa: ARG002
-        self._unread.append((connection, f"SELECT {name}()", -1, self._is_in_handler))
+        self.note_statement(connection, f"SELECT {name}()")
+
+    def note_statement(self, connection: BaseDatabaseWrapper, sql: object) -> None:
+        """Note a statement of which nobody knows how many rows it has changed."""
+        self._unread.append((connection, sql, -1, self._is_in_handler))
 
     def note_effect(self) -> None:
         """Note something that no rollback undoes, such as a message to a broker."""

@@ -14,6 +14,7 @@ from typing import Any, overload
 from django.core.exceptions import ImproperlyConfigured
 from django.urls import URLPattern, URLResolver
 
+from ..conf import current
 from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
 from ..http.layers import layers_of
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
@@ -27,6 +28,14 @@ Exclusion = str | Callable[..., Any]
 Included = tuple[Any, str | None, str | None]
 
 _NAMED = "It is named in exclude."
+
+_CHOOSE_MODE = (
+    "protect() needs a mode, because neither is right for every API.\n"
+    '- mode="at_most_once" leaves each view as it is. After a crash or a 5xx, a retry does not run the view again, and '
+    "the client has to look whether the request took effect.\n"
+    '- mode="atomic" puts each view into a transaction. A crash or a 5xx rolls it back, and a retry runs it again. '
+    "That repeats its calls to other systems, and a lock outside the database ends before its writes commit."
+)
 
 
 @overload
@@ -61,7 +70,8 @@ def protect(
 ) -> Any:
     """Return a copy of URL patterns whose views are safe to retry.
 
-    A view that is already protected keeps its own policy.
+    Choose a ``mode``, here, in ``policy`` or by the setting MODE. With ``"at_most_once"``, each view runs as it does
+    without a key. With ``"atomic"``, it runs in a transaction. A view that is already protected keeps its own policy.
 
     REST framework views get ``IdempotencyMixin``. Function views, and the handlers of Django's class-based views, get
     ``idempotent_view``. Access mixins, decorators of ``dispatch()``, and Django's own access decorators around a view
@@ -80,7 +90,8 @@ def protect(
     :param strict: raise an error if a view cannot be protected and is not excluded. With False, such a view stays
         unprotected, a system check reports it, and each request with a key that reaches it is counted.
     :param fields: fields of the policy. They replace those of ``policy``.
-    :raises PolicyError: a field is wrong, or is ``endpoint`` or ``verify``, which belong to one view.
+    :raises PolicyError: the mode is missing, or a field is wrong, or is ``endpoint`` or ``verify``, which belong to one
+        view.
     :raises ImproperlyConfigured: an exclusion matches no URL, or ``strict`` finds a view.
     """
     is_include = isinstance(urls, tuple) and len(urls) == 3 and not isinstance(urls[0], Pattern)
@@ -121,6 +132,8 @@ def _build_shared_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any
         raise PolicyError(
             "protect() takes no verify, since views that it leaves out would lack it. Set it on each view."
         )
+    if policy.mode is None and current().has_default_mode:
+        raise PolicyError(_CHOOSE_MODE)
     return policy
 
 

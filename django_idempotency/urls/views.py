@@ -62,7 +62,7 @@ class ViewProtector:
         if self._is_read_only(view) or _has_own_protection(view):
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
-            raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
+            raise TypeError("It is under non_atomic_requests, so it needs a mode that is chosen for it.")
         # Take off the wrapper of a monitoring tool (a tracer) or one of Django's own decorators, protect the view
         # inside, and put the wrapper back. view_inside() finds nothing beneath any other decorator.
         is_result_of_as_view = view.cls and not view_inside(strip_tracers(view.callback))

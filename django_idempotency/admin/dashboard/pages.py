@@ -31,6 +31,7 @@ from ...recovery.support.incident_texts import (
     write_headlines,
     write_notices,
 )
+from ...storage.ages import interrupted_keys
 from ...transactions.state import time_limit
 from ..base import KeyPages, databases_of
 from . import data, figures
@@ -96,6 +97,7 @@ def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFl
             resolving.append((format_number(number), ON_SCREEN[state], url))
     n = sum(each.needs_review for each in claims)
     undecided = data.list_undecided(alias, CLAIMS_AT_ONCE) if n else []
+    interrupted = interrupted_keys(alias).count()
     return {
         "needing": ngettext("%s request needs a decision", "%s requests need a decision", n) % format_number(n),
         "oldest": format_duration(undecided[0].age) if undecided else "",
@@ -104,6 +106,8 @@ def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFl
         "resolving": resolving,
         "running": format_number(sum(each.running for each in claims)),
         "running_url": pages.address(alias, "changelist"),
+        "interrupted": format_number(interrupted) if interrupted else "",
+        "interrupted_url": pages.address(alias, "changelist", state="interrupted"),
         "last_sweep": _describe_last_sweep(alias),
         "faults": _describe_faults(pages, alias),
     }

@@ -34,7 +34,8 @@ def polls_on_double_click(policy: ResolvedPolicy) -> bool:
 def choose_double_click_wait(declared: IdempotencyPolicy, policy: ResolvedPolicy) -> float:
     """Return for how many seconds a duplicate polls."""
     if not polls_on_double_click(policy):
-        return 0.0
+        waits_as_atomic = policy.mode is IdempotencyMode.AT_MOST_ONCE and policy.duplicates_wait is None
+        return policy.max_wait.total_seconds() if waits_as_atomic else 0.0
     if declared.max_wait is not None:
         return declared.max_wait.total_seconds()
     return max(_DOUBLE_CLICK_WAIT, policy.max_wait.total_seconds())

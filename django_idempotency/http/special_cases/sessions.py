@@ -87,11 +87,13 @@ class SessionKeeper:
                 if isinstance(session, SessionStore) and _has_lost_row(session):
                     session.save(must_create=True)
 
-    def save_with_effect(self) -> None:
+    def save_with_effect(self, *, is_committed: bool) -> None:
         """Save the view's changes to a database-backed session, in the same transaction as the seal.
 
         SessionMiddleware does it again, but only after the hooks of ``on_commit``. The browser of somebody who has
         clicked twice gets the recorded response before that, and the next page would show the cart as it was.
+
+        :param is_committed: the view has committed its writes itself, so the session is saved before the seal.
         """
         session = self._session
         # A rollback could not undo the save if a subclass also writes to a cache, or sessions use another database.
@@ -99,7 +101,7 @@ class SessionKeeper:
         if not is_due:
             return
         alias = router.db_for_write(session.model)
-        if connections[alias].in_atomic_block:
+        if is_committed or connections[alias].in_atomic_block:
             _save_unless_locked(session, alias)
 
     def _save_before_disconnect(self) -> None:

@@ -17,9 +17,10 @@ from ..plan import Plan
 
 _SLOW = 2.0  # seconds
 
-_WAY_OUT = "With max_response_bytes=0, only its first chunk is read before the commit, and a retry gets 410."
+_WAY_OUT = "With max_response_bytes=0, only its first chunk is read in advance, and a retry gets 410."
 _HELD_BACK = f"%s streams its response. With a key, nothing is sent until the stream is recorded. {_WAY_OUT}"
 _FAILED = f"The stream of %s has failed while it was recorded for its key, so the view is rolled back. {_WAY_OUT}"
+_INTERRUPTED = f"The stream of %s has failed while it was recorded for its key, so none of it is sent. {_WAY_OUT}"
 
 
 def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
@@ -35,7 +36,7 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     try:
         recorded = plan.capture(response, plan.policy)
     except Exception:
-        warn(_FAILED)
+        warn(_FAILED if claim.wraps_handler else _INTERRUPTED)
         raise
     if response.get("Content-Type", "").startswith("text/event-stream") or monotonic() - began > _SLOW:
         warn(_HELD_BACK)

@@ -45,12 +45,15 @@ class Patches:
 
     def apply(self, connection: BaseDatabaseWrapper, connect: Callable[..., None]) -> None:
         """:param connect: the replacement, which is called with the connection and its original ``connect``."""
-        wrappers: dict[str, Callable[..., Any]] = {"connect": connect}
+        self.wrap(connection, "connect", connect)
         if connection.vendor == "postgresql":
-            wrappers["chunked_cursor"] = self._open
+            self.wrap(connection, "chunked_cursor", self._open)
             if not type(connection).__module__.startswith("django."):  # possibly a multi-tenant backend
-                wrappers["savepoint_rollback"] = _roll_back_keeping_error_flag
-        for method, wrapper in wrappers.items():
+                self.wrap(connection, "savepoint_rollback", _roll_back_keeping_error_flag)
+
+    def wrap(self, connection: BaseDatabaseWrapper, method: str, wrapper: Callable[..., Any]) -> None:
+        """Until ``remove``, call ``wrapper`` with the connection and the original method, unless that is wrapped."""
+        if (connection, method) not in self._replaced:
             self._replaced[connection, method] = vars(connection).get(method)
             vars(connection)[method] = partial(wrapper, connection, getattr(connection, method))
 

@@ -14,6 +14,11 @@ def copy_marks(source: object, target: object) -> None:
     vars(target).update({name: value for name, value in vars(source).items() if _IS_MARK.match(name)})
 
 
+def skip_error_log(response: object) -> None:
+    """Keep Django from logging a 5xx as an error of ``django.request``."""
+    vars(response)["_has_been_logged"] = True
+
+
 def closers_of(response: object) -> list[Callable[[], object]]:
     """Return the very list of what closes the streams of a response. ``close()`` would also end the request."""
     return getattr(response, "_resource_closers", [])

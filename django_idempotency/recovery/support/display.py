@@ -21,7 +21,8 @@ from ...core.progress import StepKind, given_up_in, has_answered, was_never_exec
 from ...core.scope import endpoint_of
 from ...core.states import State
 from ...models import IdempotencyKey
-from ...storage.contents import read_progress, read_response
+from ...storage.ages import claims_by_id
+from ...storage.contents import read_progress, read_request_line, read_response
 from ...storage.encryption import CannotDecrypt
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ ON_SCREEN: Mapping[str, Any] = {
     "stale": gettext_lazy("worker gone"),
     "held": gettext_lazy("outcome unknown"),
     "needs review": gettext_lazy("needs a decision"),
+    "interrupted": pgettext_lazy("idempotency", "interrupted"),
     "sweep now": gettext_lazy("Check again now"),
     "release": gettext_lazy("Let a retry run it again"),
     "mark resolved": gettext_lazy("Record the answer"),
@@ -51,6 +53,7 @@ CAUSE_LABELS: Mapping[Cause, Any] = {
     Cause.CODE_ERROR: gettext_lazy("error in the code"),
     Cause.DATABASE: gettext_lazy("database failure"),
     Cause.SWEEPER_KILLED: gettext_lazy("sweeper killed"),
+    Cause.INTERRUPTED: ON_SCREEN["interrupted"],
     Cause.OTHER: gettext_lazy("other cause"),
 }
 
@@ -173,6 +176,15 @@ def describe_request(key: IdempotencyKey) -> str:
     return capfirst(", ".join(_split_words(part) for part in parts))
 
 
+def find_request_line(key: Any) -> str | None:
+    """Return the method and the path of an unfinished request. Show them only to those who may read bodies."""
+    if key.state == State.SEALED.value:
+        return None
+    # The column is deferred, and the row may have been sealed or released since.
+    claim = claims_by_id(key._state.db, [key.pk])  # noqa: SLF001 - documented
+    return read_request_line(key.scope, key.key, claim.values_list("response_body", flat=True).first())
+
+
 def _split_words(name: str) -> str:
     """Return ``card payment`` for ``CardPayment`` and ``card_payment``."""
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|_", " ", name).lower()
@@ -195,6 +207,8 @@ def describe_gap(key: IdempotencyKey, other: IdempotencyKey) -> str:
 def describe_next_sweep(key: Any) -> str:
     if find_state(key) == "needs review":
         return _("none: the key needs review")
+    if find_state(key) == "interrupted":
+        return _("none: the key ends with its retention")
     if key.sweep_after is None:
         return _("when the claim is stale")
     return format_time(key.sweep_after)

@@ -7,7 +7,7 @@ from uuid import UUID
 
 from django.db.models import Q
 
-from ..ages import claims_in_flight
+from ..ages import unfinished_keys
 from ..callers import of_scope
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def find_in_flight(alias: str, scope: str) -> list[UUID]:
-    return list(claims_in_flight(alias).filter(of_scope(scope)).values_list("pk", flat=True))
+    return list(unfinished_keys(alias).filter(of_scope(scope)).values_list("pk", flat=True))
 
 
 def count_forgettable(chunk: Keys, scope: str) -> int:

@@ -27,7 +27,7 @@ from ...models import IdempotencyKey
 from ...transactions import sqlstates
 from ...transactions.connecting import own_connection
 from ...transactions.errors import is_lost, sqlstate
-from .. import store_for
+from .. import interrupted, store_for
 from ..base import as_kept
 from . import removal
 from .intervals import Interval
@@ -114,6 +114,8 @@ def prune(alias: str, *, dry_run: bool = False, progress: ShowProgress = lambda 
     :raises AnotherPruner: another process is pruning this database. Nothing was done.
     :raises django.db.Error: the role lacks a right, or the database cannot be reached.
     """
+    if rows := (interrupted.count_expired if dry_run else interrupted.delete_expired)(alias):
+        yield PruneResult("interrupted requests", PruneOutcome.DUE if dry_run else PruneOutcome.DELETED, rows=rows)
     if not store_for(alias).partitioned:
         yield from _prune_rows(alias, dry_run, progress)
         return
