@@ -94,7 +94,7 @@ def test_a_key_is_honoured_and_not_required(site, heard, way, method, mode):
     "view", [book, Fee.as_view(), AsyncFee.as_view(), RestFee.as_view()], ids=["function", "class", "async", "rest"]
 )
 def test_protect_honours_a_key_and_requires_none(site, heard, view, method):
-    site.urlpatterns += protect([path("things/", view)])
+    site.urlpatterns += protect([path("things/", view)], mode="atomic")
     (endpoint,) = (each for each in find_endpoints() if each.method == method)
     assert (endpoint.is_protected, endpoint.policy and endpoint.policy.required) == (True, False)
     assert_is_optional(site, heard, method)
@@ -103,7 +103,7 @@ def test_protect_honours_a_key_and_requires_none(site, heard, view, method):
 @pytest.mark.wide
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
 def test_protect_claims_once_if_a_handler_calls_another(site, method):
-    site.urlpatterns += protect([path("things/", Forwarding.as_view())])
+    site.urlpatterns += protect([path("things/", Forwarding.as_view())], mode="atomic")
     first = site.send(method=method)
     assert_replays(site.send(method=method), first)
     assert (first.status_code, rows(), records()) == (201, 1, 1)
@@ -126,8 +126,8 @@ def test_a_protected_put_may_call_a_protected_post(site):
 def test_protect_names_a_view_whose_delete_it_cannot_protect():
     urls = [path("things/", transaction.non_atomic_requests(Fee.as_view()))]
     with pytest.raises(ImproperlyConfigured, match="Fee"):
-        protect(urls, strict=True)
-    assert protect(urls, strict=True, methods=["POST"])[0].callback is urls[0].callback
+        protect(urls, mode="atomic", strict=True)
+    assert protect(urls, mode="atomic", strict=True, methods=["POST"])[0].callback is urls[0].callback
 
 
 @pytest.mark.wide

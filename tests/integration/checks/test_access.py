@@ -236,7 +236,7 @@ def test_protect_leaves_out_an_open_view_whose_decorator_may_be_all_its_access_c
             permission_classes = (permission,)
             post = decorator(lambda view, request: Response())
 
-        patterns = protect([path("", Webhook.as_view())], scope=by_header, strict=False)
+        patterns = protect([path("", Webhook.as_view())], mode="atomic", scope=by_header, strict=False)
         settings.ROOT_URLCONF = Site(patterns)
         return check_views()
 

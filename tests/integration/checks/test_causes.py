@@ -48,7 +48,7 @@ def test_the_command_lists_all_views_of_a_check_unless_it_is_silenced(of_views, 
 
 def test_a_view_that_is_left_out_under_three_urls_is_reported_once(settings):
     view = bare(plain_view)
-    settings.ROOT_URLCONF = Site(protect([path(url, view) for url in ("a/", "b/", "c/")], strict=False))
+    settings.ROOT_URLCONF = Site(protect([path(url, view) for url in ("a/", "b/", "c/")], mode="atomic", strict=False))
     (message,) = check_views()
     assert ids([message]) == {"W083"}
     assert "Found" not in message.msg
@@ -57,7 +57,9 @@ def test_a_view_that_is_left_out_under_three_urls_is_reported_once(settings):
 
 def test_each_reason_to_leave_views_out_has_its_own_message(settings):
     views = [bare(plain_view), *map(transaction.non_atomic_requests, five_views(UnprotectedView))]
-    settings.ROOT_URLCONF = Site(protect([path(f"{number}/", view) for number, view in enumerate(views)], strict=False))
+    settings.ROOT_URLCONF = Site(
+        protect([path(f"{number}/", view) for number, view in enumerate(views)], mode="atomic", strict=False)
+    )
     decorated, not_atomic = check_views()
     assert "decorator" in decorated.msg
     assert "Found 5 times" in not_atomic.msg

@@ -26,7 +26,7 @@ class OwnResolver(URLResolver):
 @pytest.mark.parametrize("kind", VIEWS)
 def test_requests_with_a_key_are_served_counted_and_logged_once(serve, send, left_out, caplog, kind):
     view, reason = VIEWS[kind]
-    serve(protect(protect([path("", view)], strict=False), strict=False))
+    serve(protect(protect([path("", view)], mode="atomic", strict=False), mode="atomic", strict=False))
     assert send().status_code == 201
     Group.objects.all().delete()
     assert send().status_code == 201
@@ -36,7 +36,7 @@ def test_requests_with_a_key_are_served_counted_and_logged_once(serve, send, lef
 
 
 def test_only_a_key_for_a_method_that_the_view_takes_is_counted(serve, send, left_out):
-    serve(protect([path("", ODD)], strict=False))
+    serve(protect([path("", ODD)], mode="atomic", strict=False))
     assert [send(key=None).status_code, send(method="GET").status_code, send(method="PATCH").status_code] == [
         201,
         405,
@@ -48,8 +48,8 @@ def test_only_a_key_for_a_method_that_the_view_takes_is_counted(serve, send, lef
 
 def test_a_view_that_is_meant_to_be_unprotected_is_not_reported(serve, send, left_out, caplog, settings):
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"UNPROTECTED": ["/listed/"]}
-    inner = protect([path("excluded/", ODD, name="odd"), path("listed/", ODD)], strict=False)
-    serve(protect(inner, exclude=["odd"], strict=False))
+    inner = protect([path("excluded/", ODD, name="odd"), path("listed/", ODD)], mode="atomic", strict=False)
+    serve(protect(inner, mode="atomic", exclude=["odd"], strict=False))
     assert send("/excluded/").status_code == send("/listed/").status_code == 201
     assert left_out == caplog.messages == []
 
@@ -58,7 +58,11 @@ def test_a_view_that_is_meant_to_be_unprotected_is_not_reported(serve, send, lef
 @pytest.mark.parametrize("kind", OWN)
 def test_under_a_resolver_of_the_project_only_unprotected_views_are_counted(serve, send, left_out, monkeypatch, kind):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
-    serve(protect([OwnResolver(RoutePattern(""), [path("own/", OWN[kind]), path("", order)])], strict=False))
+    serve(
+        protect(
+            [OwnResolver(RoutePattern(""), [path("own/", OWN[kind]), path("", order)])], mode="atomic", strict=False
+        )
+    )
     assert_replayed(send("/own/"), send("/own/"))
     send()
     assert left_out == [f"{Api.__module__}.order:POST"]
@@ -71,7 +75,7 @@ def test_middleware_still_finds_the_class_attributes_of_a_callable_object(serve,
         def __call__(self, request):
             return order(request)
 
-    serve(protect([path("", Hook())], strict=False))
+    serve(protect([path("", Hook())], mode="atomic", strict=False))
     assert Client(enforce_csrf_checks=True).post("/", headers={"Idempotency-Key": "k"}).status_code == 201
     assert isinstance(resolve("/").func, Hook)
     assert len(left_out) == 1

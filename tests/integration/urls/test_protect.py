@@ -63,7 +63,7 @@ def router():
 
 @pytest.mark.parametrize("kind", PROTECTED)
 def test_a_repeated_request_acts_once(serve, send, kind):
-    serve([path("", protect(include([path("", PROTECTED[kind])])))])
+    serve([path("", protect(include([path("", PROTECTED[kind])]), mode="atomic"))])
     assert_replayed(send(), send())
     assert Group.objects.count() == 1
     assert check_views() == listed(protected=False) == []
@@ -73,21 +73,21 @@ def test_a_repeated_request_acts_once(serve, send, kind):
 def test_views_are_protected_under_atomic_requests(serve, send, monkeypatch):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
     for kind in PROTECTED.keys() - {"asynchronous function", "asynchronous View"}:
-        serve(protect([path("", PROTECTED[kind])]))
+        serve(protect([path("", PROTECTED[kind])], mode="atomic"))
         assert_replayed(send(key=kind.replace(" ", "-")), send(key=kind.replace(" ", "-")))
 
 
 def test_one_protected_handler_may_call_another(serve, send):
-    serve(protect([path("", Page.as_view())]))
+    serve(protect([path("", Page.as_view())], mode="atomic"))
     assert_replayed(send(method="PATCH"), send(method="PATCH"))
 
 
 @pytest.mark.parametrize("kind", OWN)
 def test_a_protection_that_a_view_gets_later_wins_and_keeps_the_keys(serve, send, kind):
-    serve(protect([path("", PROTECTED[kind])], IdempotencyPolicy(required=False)))
+    serve(protect([path("", PROTECTED[kind])], IdempotencyPolicy(required=False), mode="atomic"))
     first = send()
     assert send(key=None).status_code == 201
-    serve(protect([path("", OWN[kind])], required=False))
+    serve(protect([path("", OWN[kind])], mode="atomic", required=False))
     assert_replayed(first, send())
     assert send(key=None).status_code == 400
     assert check_views() == []
@@ -106,7 +106,7 @@ FOR_STAFF = {
 
 @pytest.mark.parametrize("kind", FOR_STAFF)
 def test_a_replay_checks_access_again(serve, send, kind):
-    serve(protect([path("", FOR_STAFF[kind])]))
+    serve(protect([path("", FOR_STAFF[kind])], mode="atomic"))
     assert_replayed(send(), send())
     User.objects.update(is_staff=False)
     assert send().status_code == 403
@@ -120,7 +120,7 @@ def test_a_replay_checks_access_again(serve, send, kind):
 )
 def test_the_decorators_of_django_stay_around_the_protection(serve, send, kind, check):
     view = never_cache(require_POST(login_required(check(PROTECTED[kind]))))
-    serve([*protect([path("", view)]), path("original", view)])
+    serve([*protect([path("", view)], mode="atomic"), path("original", view)])
     User.objects.update(is_superuser=True)
     assert_replayed(send(), retry := send())
     assert "no-store" in retry["Cache-Control"]
@@ -134,21 +134,21 @@ def test_the_decorators_of_django_stay_around_the_protection(serve, send, kind, 
 def test_the_marks_on_a_decorated_view_stay(serve):
     view = user_passes_test(bool, login_url="/in/")(Api.as_view())
     view.csrf_exempt, view.login_required = False, True
-    serve(protect([path("", view)]))
+    serve(protect([path("", view)], mode="atomic"))
     protected = resolve("/").func
     assert protected is not view
     assert (protected.csrf_exempt, protected.login_required, protected.login_url) == (False, True, "/in/")
 
 
 def test_only_a_view_that_was_exempt_from_csrf_checks_is_exempt(serve):
-    serve(protect([path("a", Page.as_view()), path("b", csrf_exempt(Page.as_view()))], required=False))
+    serve(protect([path("a", Page.as_view()), path("b", csrf_exempt(Page.as_view()))], mode="atomic", required=False))
     assert [Client(enforce_csrf_checks=True).post(url).status_code for url in ("/a", "/b")] == [403, 201]
 
 
 @pytest.mark.parametrize("kind", LEFT)
 def test_a_view_that_cannot_be_protected_stays_as_it_is_and_is_named_with_the_reason(serve, kind):
     view, reason = LEFT[kind]
-    serve(protect([path("", view, name="odd")], strict=False))
+    serve(protect([path("", view, name="odd")], mode="atomic", strict=False))
     assert resolve("/").func == view
     (warning,) = check_views()
     assert short_id(warning) == "W083"
@@ -157,7 +157,7 @@ def test_a_view_that_cannot_be_protected_stays_as_it_is_and_is_named_with_the_re
     assert (reason in printed, status) == (True, 3)
     assert reason in json.loads(command("--json")[0])["endpoints"][0]["reason"]
 
-    serve(protect([path("", view, name="odd")], exclude=["odd"]))
+    serve(protect([path("", view, name="odd")], mode="atomic", exclude=["odd"]))
     assert (check_views(), command("--all-protected")[1]) == ([], 0)
 
 
@@ -170,27 +170,33 @@ def test_an_access_check_that_a_url_pattern_adds_is_kept(serve, client):
         return match
 
     pattern.resolve = resolve_for_staff
-    serve(protect([pattern], strict=False))
+    serve(protect([pattern], mode="atomic", strict=False))
     assert client.post("/").status_code == 403
     assert "URL pattern has code of its own" in check_views()[0].msg
 
 
 def test_names_namespaces_and_arguments_stay(serve, send):
     inner = include(([path("<int:pk>/", Api.as_view(), {"a": 1}, name="order")], "orders"))
-    serve([path("api/", protect(include(([path("o/", inner, {"b": 2})], "shop"), namespace="v1")))])
+    serve([path("api/", protect(include(([path("o/", inner, {"b": 2})], "shop"), namespace="v1"), mode="atomic"))])
     assert reverse("v1:orders:order", args=[7]) == reverse("shop:orders:order", args=[7]) == "/api/o/7/"
     assert send("/api/o/7/").json().items() >= {"pk": 7, "a": 1, "b": 2}.items()
 
 
 def test_a_url_can_still_be_reversed_by_its_view(serve):
-    inner = protect([path("a/<int:pk>/", order)])
-    serve([path("api/", protect(include([path("in/", include(inner)), path("b/", api_order)])))])
+    inner = protect([path("a/<int:pk>/", order)], mode="atomic")
+    serve([path("api/", protect(include([path("in/", include(inner)), path("b/", api_order)]), mode="atomic"))])
     assert (reverse(order, args=[7]), reverse(api_order)) == ("/api/in/a/7/", "/api/b/")
 
 
 def test_the_same_patterns_can_be_included_with_other_policies_or_none(serve, send, router):
     urls = include([*router.urls, path("page/", Page.as_view()), path("function/", order)])
-    serve([path("a/", protect(urls)), path("b/", protect(urls, required=False)), path("c/", urls)])
+    serve(
+        [
+            path("a/", protect(urls, mode="atomic")),
+            path("b/", protect(urls, mode="atomic", required=False)),
+            path("c/", urls),
+        ]
+    )
     assert [send(f"/{each}/orders/", key=None).status_code for each in "abc"] == [400, 201, 201]
     assert send("/c/orders/").content != send("/c/orders/").content
     assert check_views() == []
@@ -205,7 +211,7 @@ def test_a_view_still_sees_its_own_class(serve, send):
             return super(self.__class__, self).post(request)
 
     signal.connect(lambda sender, **_: heard.append(sender), sender=Sends, weak=False)
-    serve(protect([path("", Sends.as_view())]))
+    serve(protect([path("", Sends.as_view())], mode="atomic"))
     assert_replayed(send(), send())
     assert heard == [Sends]
 
@@ -214,14 +220,14 @@ def test_a_view_still_sees_its_own_class(serve, send):
 def test_an_excluded_url_stays_unprotected_also_under_an_outer_call(serve, exclusion):
     cards = include(([path("pay/", PROTECTED["APIView"], name="pay")], "cards"))
     shop = include(([path("", cards), path("other/", api_order, name="payout")], "shop"))
-    serve(protect([path("", protect(shop, exclude=[exclusion]))]))
+    serve(protect([path("", protect(shop, mode="atomic", exclude=[exclusion]))], mode="atomic"))
     assert (listed(protected=False), listed(protected=True)) == (["POST /pay/"], ["POST /other/"])
     assert "Excluded from protect():\n  POST   /pay/" in command()[0]
 
 
 def test_login_and_token_views_are_left_out_without_a_warning(serve):
     logins = [path("a/", include("django.contrib.auth.urls")), path("b/", include("rest_framework.urls"))]
-    serve(protect([*logins, path("token/", namesake(ObtainAuthToken).as_view())]))
+    serve(protect([*logins, path("token/", namesake(ObtainAuthToken).as_view())], mode="atomic"))
     assert listed(protected=True) == check_views() == []
     assert "ObtainAuthToken: It handles logins" in command()[0]
 
@@ -240,13 +246,20 @@ def test_login_and_token_views_are_left_out_without_a_warning(serve):
 )
 def test_a_wrong_argument_is_refused(arguments, error, message):
     with pytest.raises(error, match=message):
-        protect(**{"urls": [path("order/", order, name="order")]} | arguments)
+        protect(**{"urls": [path("order/", order, name="order")], "mode": "atomic"} | arguments)
 
 
 def test_a_router_is_protected_without_its_exclusions(serve, send, router):
     router.register("reports", namesake(Orders), basename="report")
     router.register("search", search := namesake(Orders), basename="search")
-    serve(protect(router.urls, IdempotencyPolicy(methods=["POST", "PATCH", "DELETE"]), exclude=["report-*", search]))
+    serve(
+        protect(
+            router.urls,
+            IdempotencyPolicy(methods=["POST", "PATCH", "DELETE"]),
+            mode="atomic",
+            exclude=["report-*", search],
+        )
+    )
     assert listed(protected=True) == ["POST /orders/", "POST /orders/refund/"]
     assert_replayed(send("/orders/"), send("/orders/"))
 
@@ -256,7 +269,7 @@ def test_a_router_is_protected_without_its_exclusions(serve, send, router):
 def test_a_view_acts_once_and_keeps_a_proxy_that_each_as_view_returns(serve, send, monkeypatch, cls, wrap):
     as_view = View.as_view.__func__
     monkeypatch.setattr(View, "as_view", classmethod(lambda cls, **options: wrap(as_view(cls, **options))))
-    serve(protect([path("", cls.as_view())], strict=True))
+    serve(protect([path("", cls.as_view())], mode="atomic", strict=True))
     assert_replayed(send(), send())
     assert Group.objects.count() == 1
     User.objects.update(is_staff=False)

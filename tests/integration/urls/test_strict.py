@@ -25,7 +25,7 @@ class OwnResolver(URLResolver):
 
 def refuse(urls, **arguments):
     with pytest.raises(ImproperlyConfigured) as error:
-        protect(urls, **arguments)
+        protect(urls, mode="atomic", **arguments)
     return str(error.value)
 
 
@@ -44,14 +44,14 @@ def test_one_error_names_each_view_once_with_its_reason():
 @pytest.mark.parametrize("kind", LEFT)
 def test_the_printed_exclusion_lets_the_project_start_without_a_warning(serve, send, left_out, kind):
     patterns = [path("", LEFT[kind][0])]
-    serve(protect(patterns, exclude=copy_exclude(refuse(patterns))))
+    serve(protect(patterns, mode="atomic", exclude=copy_exclude(refuse(patterns))))
     assert send().status_code == 201
     assert check_views(app_configs=None) == left_out == []
 
 
 def test_the_printed_exclusion_leaves_the_same_view_protected_under_another_url(serve, send):
     patterns = [path("odd/", transaction.non_atomic_requests(Page.as_view())), path("", Page.as_view())]
-    serve(protect(patterns, exclude=copy_exclude(refuse(patterns))))
+    serve(protect(patterns, mode="atomic", exclude=copy_exclude(refuse(patterns))))
     assert_replayed(send(), send())
 
 
@@ -59,13 +59,13 @@ def test_under_a_resolver_of_the_project_each_view_must_be_excluded(serve):
     patterns = [OwnResolver(RoutePattern(""), [path("a/", order), path("b/", api_order)])]
     first, second = copy_exclude(refuse(patterns))
     assert copy_exclude(refuse(patterns, exclude=[first])) == [second]
-    serve(protect(patterns, exclude=[first, second]))
+    serve(protect(patterns, mode="atomic", exclude=[first, second]))
     assert check_views(app_configs=None) == []
 
 
 def test_an_outer_call_can_exclude_what_an_inner_one_has_left_out(serve):
-    patterns = protect([path("", ODD)], strict=False)
-    serve(protect(patterns, exclude=copy_exclude(refuse(patterns))))
+    patterns = protect([path("", ODD)], mode="atomic", strict=False)
+    serve(protect(patterns, mode="atomic", exclude=copy_exclude(refuse(patterns))))
     assert check_views(app_configs=None) == []
 
 
@@ -75,6 +75,6 @@ def test_the_dotted_path_of_a_view_that_can_be_protected_is_refused():
 
 def test_protected_views_exclusions_logins_and_the_admin_are_no_error(serve, send):
     patterns = [path("", order), path("odd/", ODD), path("auth/", include("django.contrib.auth.urls"))]
-    admins = [path("a/", admin.site.urls), path("b/", protect(admin.AdminSite("other").urls))]
-    serve(protect([*patterns, *admins], exclude=[ODD]))
+    admins = [path("a/", admin.site.urls), path("b/", protect(admin.AdminSite("other").urls, mode="atomic"))]
+    serve(protect([*patterns, *admins], mode="atomic", exclude=[ODD]))
     assert_replayed(send(), send())

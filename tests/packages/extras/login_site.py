@@ -44,7 +44,9 @@ def main():
         def post(self, request): ...
 
     packages = [path(f"{module}/", include(module)) for module in URLS.split()]
-    urlpatterns.extend(protect([*packages, *base_urlpatterns, path("orders/", Orders.as_view())], strict=True))
+    urlpatterns.extend(
+        protect([*packages, *base_urlpatterns, path("orders/", Orders.as_view())], mode="atomic", strict=True)
+    )
     ann = {"username": "ann", "password": "secret"}
     User.objects.create_user(**ann)
     login = Client().post("/djoser.urls.authtoken/token/login/", ann, headers={"Idempotency-Key": "k"})

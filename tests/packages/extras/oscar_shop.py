@@ -52,7 +52,7 @@ from django_idempotency.urls.discovery.endpoints import find_endpoints  # noqa: 
 Order = apps.get_model("order", "Order")
 
 policy = IdempotencyPolicy(required=False, scope=by_user_or_session, allow_anonymous=True)
-urlpatterns = [path("api/", protect(include("oscarapi.urls"), policy, exclude=["api-login"]))]
+urlpatterns = [path("api/", protect(include("oscarapi.urls"), policy, mode="atomic", exclude=["api-login"]))]
 
 
 def make_customer():

@@ -35,7 +35,9 @@ def test_protect_names_only_the_operations_without_a_protection_of_their_own(set
     api = NinjaAPI(urls_namespace="under-protect")
     api.post("/both")(write)
     api.patch("/both")(idempotent(lambda request: None, endpoint="both"))
-    settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": [path("api/", protect(api.urls, strict=False))]})
+    settings.ROOT_URLCONF = type(
+        "urls", (), {"urlpatterns": [path("api/", protect(api.urls, mode="atomic", strict=False))]}
+    )
     left, own = find_endpoints()
     assert "Django Ninja" in left.omission.reason
     assert (own.is_protected, own.omission) == (True, None)

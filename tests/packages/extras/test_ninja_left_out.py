@@ -25,7 +25,7 @@ def test_of_two_operations_at_one_url_only_the_unprotected_one_is_counted(serve,
     api = NinjaAPI(auth=django_auth, urls_namespace="left-out")
     api.post("/orders")(idempotent(create))
     api.patch("/orders")(change)
-    serve([path("", protect(api.urls, strict=False))])
+    serve([path("", protect(api.urls, mode="atomic", strict=False))])
     assert_replayed(send("/orders"), send("/orders"))
     assert send("/orders", "PATCH").status_code == 201
     assert left_out == [f"{__name__}.change:PATCH"]

@@ -168,7 +168,7 @@ def described_by_an_extension():
 )
 def test_protect_adds_only_the_contract_to_the_schema(generate, make):
     before = generate(make)
-    after = generate(lambda: protect([path("", make())])[0].callback)
+    after = generate(lambda: protect([path("", make())], mode="atomic")[0].callback)
     policy, problem = current().resolve(IdempotencyPolicy()), {"$ref": "#/components/schemas/IdempotencyProblem"}
     assert "402" in before["post"]["responses"]
     assert after == before | {"post": with_contract(before["post"], policy, problem)}

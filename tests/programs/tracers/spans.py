@@ -28,7 +28,7 @@ SYNCHRONOUS = [kind for kind in PROTECTED if "asynchronous" not in kind]
 @pytest.mark.parametrize("kind", SYNCHRONOUS)
 def test_a_traced_view_acts_once_and_keeps_its_spans(serve, send, traced, collect_spans, kind):
     view = traced(PROTECTED[kind])
-    serve([path("original", view), *protect([path("", view)], strict=True)])
+    serve([path("original", view), *protect([path("", view)], mode="atomic", strict=True)])
     with collect_spans() as spans:
         send("/original")
     original = [name for name in spans if name in ("by-hand", "django.view")]
@@ -49,7 +49,7 @@ def test_a_traced_method_acts_once_and_keeps_its_span(serve, send, traced, colle
 
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
     subclass = namesake(cls, permission_classes=(), **{name: traced(method)})
-    serve(protect([path("", subclass.as_view())], strict=True))
+    serve(protect([path("", subclass.as_view())], mode="atomic", strict=True))
     with collect_spans() as spans:
         assert_replayed(send(), send())
     assert "by-hand" in spans
@@ -65,7 +65,7 @@ def test_a_span_between_idempotent_and_api_view_is_kept(serve, send, traced, col
 @pytest.mark.parametrize("view", [order, api_order, Page.as_view()], ids=["function", "api_view", "View"])
 @pytest.mark.parametrize("check", [staff_only, staff_by_wrapt, user_passes_test(lambda user: user.is_staff, "/in/")])
 def test_an_access_check_between_two_tracers_runs_for_a_retry(serve, send, traced, view, check):
-    serve(protect([path("", traced(check(traced(view))))], strict=False))
+    serve(protect([path("", traced(check(traced(view))))], mode="atomic", strict=False))
     assert send().status_code == 201
     User.objects.update(is_staff=False)
     assert send().status_code in (302, 403)

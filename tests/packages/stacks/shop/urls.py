@@ -27,4 +27,4 @@ hooks = [path(f"hooks/{name}/", view.as_view({"post": "create"})) for name, view
 
 
 class Protected:
-    urlpatterns = (*protect(urlpatterns), path(settings.API_PREFIX, include(hooks)))
+    urlpatterns = (*protect(urlpatterns, mode="atomic"), path(settings.API_PREFIX, include(hooks)))
