@@ -1,4 +1,5 @@
 from django.conf import settings
+from django.test import override_settings
 from django.urls import include, path
 from django.utils.module_loading import import_string
 from rest_framework.routers import SimpleRouter
@@ -27,4 +28,6 @@ hooks = [path(f"hooks/{name}/", view.as_view({"post": "create"})) for name, view
 
 
 class Protected:
-    urlpatterns = (*protect(urlpatterns, mode="atomic"), path(settings.API_PREFIX, include(hooks)))
+    # A mode among the arguments would hide the MODE that each comparison sets.
+    with override_settings(IDEMPOTENCY={"MODE": "atomic"}):
+        urlpatterns = (*protect(urlpatterns), path(settings.API_PREFIX, include(hooks)))
