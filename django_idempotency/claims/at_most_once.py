@@ -7,14 +7,15 @@ claim stays until its retention ends. It is then *interrupted*: a retry gets an 
 An outside call before a response that releases the key is repeated by the retry, as it is without a key.
 
 With ATOMIC_REQUESTS, the claim commits what ran before the view, such as the authentication. The view gets a new
-transaction, which ends before the response is rendered, as it does without a key.
+transaction, with what the authentication has chosen by ``SET LOCAL``. It ends before the response is rendered, as it
+does without a key.
 """
 
 from __future__ import annotations
 
 import logging
 
-from django.db import Error as DatabaseFailure, transaction
+from django.db import Error as DatabaseFailure, connections, transaction
 
 from ..core.causes import Cause, Reason
 from ..core.errors import (
@@ -27,12 +28,13 @@ from ..core.errors import (
 )
 from ..core.outcome_rules import Decision, declared_status
 from ..core.request_outcomes import RequestOutcome
-from ..core.states import ClaimAnswer, RecordedResponse, Verdict
+from ..core.states import ClaimAnswer, RecordedResponse
 from ..failpoints import hit_failpoint
 from ..storage.standbys import require_replicated
 from ..transactions.committed_writes import CommittedWrites
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import error_class
+from ..transactions.local_settings import Values, write_values
 from . import corrections
 from .claim import CLIENT_ERRORS, Claim, HandlerResult
 from .leased import commit_before_claim, release_committed
@@ -49,14 +51,13 @@ class AtMostOnceClaim(Claim):
     _may_have_run = True
     """False if the attempt was given up before its view."""
 
+    _settings: dict[str, Values] | None = None
+    """What was set in the transactions of ATOMIC_REQUESTS before the claim. Without it, a tenant could see too much."""
+
     def try_claim(self) -> ClaimAnswer:
+        if self._settings is None:
+            self._settings = self.transactions.read_settings()
         commit_before_claim(self)
-        if self.store.can_claim_and_begin():
-            # The block lets a new connection use plain statements. BEGIN and COMMIT are sent with the claim.
-            with transaction.atomic(using=self.store.alias):
-                answer = self.store.claim_and_begin(self.row, silence=None)
-            if answer.verdict is not Verdict.WRONG_ISOLATION:
-                return answer
         return self.store.claim_committed(self.row)
 
     def begin(self) -> None:
@@ -68,6 +69,8 @@ class AtMostOnceClaim(Claim):
             raise StoreUnavailable(str(error.__cause__)) from error
         self.transactions.open()
         if self.transactions.blocks:  # those of ATOMIC_REQUESTS
+            for alias, values in (self._settings or {}).items():
+                write_values(connections[alias], values)
             self.transactions.reopen()
         self.writes = CommittedWrites()
 

@@ -33,7 +33,7 @@ from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, 
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, skips_template_hooks
-from ..internals.django.responses import closers_of, copy_marks
+from ..internals.django.responses import closers_of, copy_marks, skip_error_log, skips_error_log
 from .codings import fit_coding
 
 logger = logging.getLogger("django_idempotency")
@@ -159,6 +159,8 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     replaced.status_code = new.status_code
     replaced.content = new.content
     skip_template_hooks(replaced, skip=skips_template_hooks(new))
+    if skips_error_log(new):
+        skip_error_log(replaced)
     for name in PACKED_HEADERS:
         del replaced[name]
     del replaced["Content-Length"]  # A server would cut the new content off there.

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
+from typing import Any
 
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -23,6 +24,7 @@ from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
 from .blocks import Block, explain_autocommit, refuse_outer_block
 from .connecting import drop_if_read_only
+from .local_settings import SettingsWatcher, read_values
 from .on_commit import defer_hooks
 from .request import RequestTransactions
 from .state import check_constraints, close_if_left_open, is_begun, is_used, mark_beginning, require_same_transaction
@@ -36,6 +38,19 @@ class AtomicRequests(RequestTransactions):
     ) -> None:
         super().__init__(on_reopen)
         self._request_atomics = request_atomics
+        self._watchers: list[SettingsWatcher] = []
+
+    def watch_settings(self) -> None:
+        used = (connections[alias] for alias in self._request_atomics)
+        self._watchers = [SettingsWatcher(each) for each in used if each.vendor == "postgresql"]
+
+    def stop_watching(self) -> None:
+        for watcher in self._watchers:
+            watcher.stop()
+
+    def read_settings(self) -> dict[str, Any]:
+        changed = [each for each in self._watchers if each.names and not db.cannot_commit(each.connection)]
+        return {each.connection.alias: read_values(each.connection, each.names) for each in changed}
 
     def open(self, but: str | None = None) -> None:
         # Open the rest even if one database is down. Otherwise, an exception handler would write to them in autocommit.

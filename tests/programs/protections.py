@@ -49,9 +49,17 @@ class Edit:
 
 CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
 PLAIN = "storage/new_connections.py"
+AT_MOST_ONCE = "claims/at_most_once.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "at most once: crash": (Edit(AT_MOST_ONCE, "result.asks_for_retry or not has_crashed", "True"),),
+    "at most once: exception": (Edit(AT_MOST_ONCE, "if not self._may_have_run or (", "if True or ("),),
+    "at most once: write": (
+        Edit(AT_MOST_ONCE, "may_run_again and not self.writes.outlast_rollback()", "may_run_again"),
+    ),
+    "at most once: kill": (Edit("claims/claiming.py", "if record.is_interrupted:", "if False:"),),
+    "at most once: sweep": (Edit("core/states.py", "return self.retention if self.mode", "return 0.0 if self.mode"),),
     "record of a refusal": (Edit("claims/failures.py", "if written is Written.EFFECT:", "if False:"),),
     "write without a statement": (Edit("transactions/writes.py", "if ids <= self._savepoints:", "if True:"),),
     "refused content": (Edit("claims/corrections.py", "if name == REFUSED_BEFORE:", "if False:"),),
@@ -115,9 +123,9 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "plain: reach of the look": (Edit(PLAIN, "_sealed WHERE id", "_sealed WHERE expires_at <= %(latest)s AND id"),),
     "plain: withdrawn claim": (Edit(PLAIN, "AND EXISTS (SELECT FROM sealed)", "AND false"),),
     "plain: isolation check": (Edit(PLAIN, " AND current_setting('transaction_isolation') = 'read committed'", ""),),
-    "plain: owner token": (Edit(PLAIN, "owner_token = %s RETURNING", "%s <> '' RETURNING"),),
+    "plain: owner token": (Edit(PLAIN, "'in_flight' AND owner_token = %s", "'in_flight' AND %s <> ''"),),
     "plain: COMMIT needs a seal": (Edit(PLAIN, "current_setting('not sealed: lost')", "1"),),
-    "plain: durable seal": (Edit(PLAIN, "'synchronous_commit', 'local'", "'synchronous_commit', 'off'"),),
+    "plain: durable seal": (Edit(PLAIN, "IS NULL, {DURABLY};", "IS NULL;"),),
     "plain: limit of silence": (Edit(PLAIN, "if extras.silence is not None:", "if False:"),),
     "plain: standby": (Edit(PLAIN, "{PRIMARY}", "NULL"),),
     "lock until the commit": (Edit("transactions/advisory_locks.py", "self._hold_until_commit()", "pass"),),
@@ -199,6 +207,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 }
 
 EXPECTED_IN = {
+    **{name: "tests/acceptance/scenarios/test_at_most_once.py" for name in PROTECTIONS if "at most once" in name},
     "unknown status in an export": "tests/unit/test_export_charges.py",
     "record of a refusal": "tests/acceptance/scenarios/test_kept_writes.py",
     "write without a statement": "tests/acceptance/scenarios/test_kept_writes.py",

@@ -32,6 +32,7 @@ PUBLISHED = {
     "transaction-conflict": 503,
     "silent-too-long": 500,
     "broken-transaction": 500,
+    "interrupted": 500,
 }
 
 

@@ -19,6 +19,10 @@ def skip_error_log(response: object) -> None:
     vars(response)["_has_been_logged"] = True
 
 
+def skips_error_log(response: object) -> bool:
+    return bool(getattr(response, "_has_been_logged", False))
+
+
 def closers_of(response: object) -> list[Callable[[], object]]:
     """Return the very list of what closes the streams of a response. ``close()`` would also end the request."""
     return getattr(response, "_resource_closers", [])

@@ -1,0 +1,70 @@
+"""Notice which of PostgreSQL's settings a project changes by ``SET LOCAL`` or ``set_config(..., true)``.
+
+Such a setting may choose the tenant for row-level security. The server lists no custom settings, so their names are
+read from the statements. A change inside a stored function goes unnoticed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..internals.django import db
+from .state import ONLY_LOCAL_SETTINGS
+from .statements import as_text
+
+_CHANGE = re.compile(r"""\bSET\s+LOCAL\s+([\w."]+)|\bset_config"?\s*\(\s*'([\w.]+)'""", re.IGNORECASE)
+_MAY_CHANGE = re.compile(r"SET\s+LOCAL|set_config", re.IGNORECASE)
+
+_NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
+"""The setting for the first word of a special form, such as ``SET LOCAL TIME ZONE``."""
+
+Values = dict[str, str | None]
+"""None is the value of a custom setting that was never set."""
+
+
+def find_changed(connection: Any, sql: Any, params: Any) -> Iterator[str]:
+    """Yield the names of the settings that a statement may change until the end of its transaction."""
+    text = as_text(sql, connection)
+    if not _MAY_CHANGE.search(text) or ONLY_LOCAL_SETTINGS in text:
+        return
+    from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
+
+    for by_set, by_function in _CHANGE.findall(ClientCursor(connection.connection).mogrify(text, params)):
+        name = by_set.replace('"', "").lower() or by_function
+        yield _NAMES.get(name, name)
+
+
+def read_values(connection: Any, names: Iterable[str]) -> Values:
+    query = "SELECT name, current_setting(name, true) FROM unnest(%s::text[]) AS name"
+    with connection.wrap_database_errors:
+        return dict(connection.connection.execute(query, [list(names)]))
+
+
+def write_values(connection: Any, values: Values) -> None:
+    """Set them until the end of the open transaction."""
+    query = "SELECT set_config(name, value, true) FROM unnest(%s::text[], %s::text[]) AS each (name, value)"
+    with connection.wrap_database_errors:
+        connection.connection.execute(query, [list(values), list(values.values())])
+
+
+class SettingsWatcher(db.TransparentWrapper):
+    """An execute wrapper that collects the names of the changed settings, until ``stop``."""
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self.connection = connection
+        self.names: list[str] = []
+        db.wrappers_of(connection).insert(0, self)  # An execute_wrapper() block removes the last one when it exits.
+
+    def stop(self) -> None:
+        if self in db.wrappers_of(self.connection):
+            db.wrappers_of(self.connection).remove(self)
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        result = execute(sql, params, many, context)
+        if not many:
+            self.names += find_changed(self.connection, sql, params)
+        return result
