@@ -49,7 +49,7 @@ class Tickets(APIView):
 
 
 def test_protect_accepts_a_decorator_that_checks_access_and_a_replay_skips_it(site):
-    site.urlpatterns += protect([path("things/", Tickets.as_view(), {"project": 1})])
+    site.urlpatterns += protect([path("things/", Tickets.as_view(), {"project": 1})], mode="at_most_once")
     assert check_views() == []
     first = site.send()
     User.objects.update(last_name="has left")
@@ -61,7 +61,7 @@ def test_the_permission_class_refuses_the_retry_of_a_former_member(site):
     members = SimpleNamespace(filter=lambda user, **_: User.objects.filter(pk=user.pk, last_name=""))
     permission = run_recipe(GUIDE, "class AdminsMayWrite", Member=SimpleNamespace(objects=members)).AdminsMayWrite
     view = Tickets.as_view(permission_classes=[IsAuthenticated, permission])
-    site.urlpatterns += protect([path("things/", view, {"project": 1})])
+    site.urlpatterns += protect([path("things/", view, {"project": 1})], mode="at_most_once")
     first = site.send()
     assert_replays(site.send(), first)
     User.objects.update(last_name="has left")
