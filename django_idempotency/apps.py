@@ -26,7 +26,7 @@ class IdempotencyConfig(AppConfig):
 
         # The modules logins and counting are imported only because that connects their signal receivers.
         from . import failpoints
-        from .claims.early_tasks import watch_queues
+        from .claims.queue_calls import watch_queues
         from .conf import current, problems
         from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers

@@ -40,7 +40,7 @@ OF_AN_OPERATION = (
 
 OF_A_TASK = ("before_hooks", "before_sent", "after_sent")
 """before_hooks lies between a COMMIT and its ``on_commit`` hooks, and after_commit after those hooks. At before_sent, a
-held message is marked as taken, but not yet sent."""
+deferred message is marked as taken, but not yet sent."""
 
 OF_A_SWEEPER = ("after_taken", "after_looked_up")
 

@@ -36,14 +36,14 @@ from .core.function_signatures import signature_of
 from .core.keys import refuse_missing_part
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
-from .core.scope import build_scope, endpoint_name, names_nobody
+from .core.scope import RUN, build_scope, endpoint_name, names_nobody
 from .core.spellings import ComparedCall
 from .core.states import IdempotencyMode, RecordedResponse
 from .core.values.codec import Encoded, encode, read_back
 from .failpoints import hit_failpoint
 from .internals.django import db
 from .internals.django.db import within_test_case
-from .operations.answers import RUN, Answer, as_function_response, as_response, pack_response, read_body, result_of
+from .operations.answers import Answer, as_function_response, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .operations.input_limits import refuse_beyond_limit
 from .scopes import have_tenants_schemas

@@ -11,7 +11,7 @@ PHASED_CLAIM = "django_idempotency.operations.claim.PhasedClaim"
 
 UNPACK_BY_OPERATION = "django_idempotency.operations.packing.unpack_by_operation"
 
-SEND_OR_HOLD = "django_idempotency.outbox.holding.send_or_hold"
+QUEUES = "django_idempotency.outbox.queues"
 
 
 @cache

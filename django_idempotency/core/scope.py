@@ -16,6 +16,9 @@ from urllib.parse import quote
 
 from .errors import AnonymousScope
 
+RUN = "RUN"
+"""The scope of a view ends with its HTTP method, such as POST. The scope of a function ends with this."""
+
 # Control characters, surrogates, and separators of lines and paragraphs: databases refuse some of them, and others
 # could forge a line in a log.
 _UNSAFE_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
@@ -81,6 +84,10 @@ def _check_name(name: str) -> None:
     # Names come from the code of the project, where such a character is a mistake.
     if _is_unsafe(name):
         raise ValueError("The name of an endpoint must not have control characters.")
+
+
+def is_of_function(scope: str) -> bool:
+    return scope.endswith(f":{RUN}")
 
 
 def _is_unsafe(text: str) -> bool:

@@ -11,7 +11,7 @@ from django.http.response import HttpResponseBase
 
 from ..claims.claim import CLIENT_ERRORS, Claim
 from ..internals.django import db, handlers
-from ..transactions.held_work import held_work
+from ..transactions.deferred_work import deferred_work
 from ..transactions.writes import Writes
 from .recording import is_refusal
 
@@ -43,6 +43,6 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
     new_hooks = [hook for _, hook, _ in db.hooks_of(claim.connection)[old_hooks:]]
     if not (new_hooks or by_middleware.has_sent_write()):
         handlers.skip_exception_hooks(request, error, response)
-    elif held := held_work.get(claim.transactions):
-        held.drop(new_hooks)  # The second call starts these tasks again, so do not send them twice.
+    elif deferred := deferred_work.get(claim.transactions):
+        deferred.drop(new_hooks)  # The second call starts these tasks again, so do not send them twice.
     return None

@@ -108,10 +108,12 @@ class RecordingProducer(Producer):
         self._has_returned = False
         self._ignore_result = task.ignore_result
 
-    def apply_async(self, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> None:
+    def record(
+        self, apply_async: Callable[..., Any], args: Any, kwargs: dict[str, Any], options: dict[str, Any]
+    ) -> None:
         # Unless the result is ignored, Celery subscribes to it. An outage of Redis would then fail the transaction.
         self._ignore_result = options.get("ignore_result", self._ignore_result)
-        self._task.apply_async(args, kwargs, **options | {"producer": self, "ignore_result": Ignoring(1)})
+        apply_async(args, kwargs, **options | {"producer": self, "ignore_result": Ignoring(1)})
         self._has_returned = True
 
     def publish(self, body: Any, **arguments: Any) -> None:  # type: ignore[override]

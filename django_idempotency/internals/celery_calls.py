@@ -16,11 +16,16 @@ from kombu.messaging import Producer
 from .celery import Ignoring
 
 
+def describe_broker(app: Any) -> Any:
+    """Return the unopened connection that Celery's pool clones. A new one takes as long as building a message."""
+    return app.pool.connection
+
+
 class _Recorder(Producer):
     """Keeps what is published. It never connects."""
 
     def __init__(self, app: Any) -> None:
-        super().__init__(app.connection_for_write(), auto_declare=False)  # type: ignore[no-untyped-call]
+        super().__init__(describe_broker(app), auto_declare=False)  # type: ignore[no-untyped-call]
         self.published: list[dict[str, Any]] = []
 
     def publish(self, body: Any, **arguments: Any) -> None:  # type: ignore[override]

@@ -15,9 +15,9 @@ from django.core.management.base import CommandError
 from django.utils import translation
 
 from ..core.errors import MalformedKey, StoreUnavailable
+from ..core.scope import is_of_function
 from ..core.states import ClaimVersion, IdempotencyMode, State
 from ..core.wording import visible
-from ..operations.answers import is_of_function
 from ..recovery.decisions import Refusal, Refused, release_by_person
 from ..recovery.support import finding
 from ..recovery.support.display import ROWS_STAY, describe_lease, explain_refusal, find_state

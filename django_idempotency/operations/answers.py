@@ -12,6 +12,7 @@ from ..core.causes import Cause
 from ..core.errors import LoggableError, NeedsReview, without_arguments
 from ..core.policy import ResolvedPolicy
 from ..core.progress import Step
+from ..core.scope import is_of_function
 from ..core.states import RecordedResponse
 from ..core.values.codec import Encoded, as_stored, decode_in_place, encode
 from ..core.values.documents import NotStorable, read_document, write_document
@@ -43,17 +44,10 @@ def result_of(answer: Answer) -> Any:
     return answer.data
 
 
-RUN = "RUN"
-"""The scope of a view ends with its HTTP method, such as POST. The scope of a function ends with this."""
-
 _TYPED = b"typed:"
 """Begins a body that has types. It is no JSON, so a worker of format 2 fails instead of returning text for a number."""
 
 _JSON = ("Content-Type", "application/json")
-
-
-def is_of_function(scope: str) -> bool:
-    return scope.endswith(f":{RUN}")
 
 
 def as_response(

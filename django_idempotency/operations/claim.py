@@ -45,8 +45,8 @@ from ..storage.contents import ProgressColumns, write_progress
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
+from ..transactions.deferred_work import deferred_work, store_deferred_work
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
-from ..transactions.held_work import held_work, store_held_work
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
 from ..transactions.state import has_lost_connection, is_autocommit_off, mark_beginning, not_left_open, require_commit
 from ..transactions.writes import Writes
@@ -279,7 +279,7 @@ class PhasedClaim(Claim):
 
     @contextmanager
     def _transaction(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
-        """Run a step in its transaction. A Celery task that the step starts after a write waits for the COMMIT."""
+        """Run a step in its transaction. A task that the step starts after a write waits for the COMMIT."""
         self.handled_before_phase = sys.exc_info()[1]
         try:
             with self._committing(what, is_recorded):
@@ -289,11 +289,11 @@ class PhasedClaim(Claim):
                 finally:
                     writes.stop()
                 self._require_intact()  # A codec is project code too, and may have broken the transaction.
-                store_held_work(self.transactions)
+                store_deferred_work(self.transactions)
         finally:
             self.writes = self.handled_before_phase = None
-            if held := held_work.get(self.transactions):
-                held.settle(is_commit_in_doubt=self._unconfirmed is not None)
+            if deferred := deferred_work.get(self.transactions):
+                deferred.settle(is_commit_in_doubt=self._unconfirmed is not None)
 
     @contextmanager
     def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:

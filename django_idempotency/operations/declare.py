@@ -20,8 +20,9 @@ from ..core.policy import (
     build_policy,
     text as check_text,
 )
+from ..core.scope import is_of_function
 from ..core.states import IdempotencyMode
-from .answers import Answer, is_of_function
+from .answers import Answer
 from .claim import PhasedClaim
 from .definitions import DOWNSTREAM_RETENTION, CallOptions, Definition, Resolver, register
 from .hold_reasons import MisusedOperation

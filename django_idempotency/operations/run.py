@@ -13,9 +13,10 @@ from ..core.contexts import contextmanager
 from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.function_signatures import find_misfit
 from ..core.progress import Progress, StepKind
+from ..core.scope import RUN
 from ..core.values.codec import encode, read_back
 from ..core.values.documents import NotStorable
-from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
+from .answers import Answer, Declined, OperationChanged, ResultNotStorable
 from .claim import PhasedClaim
 from .context import note_locale, note_schemas, restored_context
 from .definitions import Definition

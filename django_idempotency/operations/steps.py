@@ -24,6 +24,7 @@ from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import GIVEN_UP, is_header_name, may_be_replayed
 from ..core.progress import Progress, Step, StepKind
+from ..core.scope import is_of_function
 from ..core.states import RecordedResponse
 from ..core.values.codec import as_stored
 from ..core.wording import spell_duration
@@ -35,7 +36,6 @@ from .answers import (
     OperationChanged,
     ResultNotStorable,
     as_response,
-    is_of_function,
     pack_response,
     read_body,
     refuse_resend,

@@ -6,11 +6,11 @@ from ..core.lazy_modules import import_export
 
 __all__ = ["Unroutable", "send_at_once", "stage"]
 
-_EXPORTS = {"Unroutable": ".errors.Unroutable", "send_at_once": ".holding.send_at_once", "stage": ".staging.stage"}
+_EXPORTS = {"Unroutable": ".errors.Unroutable", "send_at_once": ".deferring.send_at_once", "stage": ".staging.stage"}
 
 if TYPE_CHECKING:
+    from .deferring import send_at_once
     from .errors import Unroutable
-    from .holding import send_at_once
     from .staging import stage
 else:
 

@@ -43,10 +43,12 @@ def may_capture_before_commit(task: Any) -> bool:
     return bool(getattr(task, "build_before_commit", is_plain))
 
 
-def capture(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> list[Publication]:
+def capture(
+    task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any], *, apply_async: Any = None
+) -> list[Publication]:
     """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
     recorder = celery.RecordingProducer(task)
-    recorder.apply_async(args, kwargs, options)
+    recorder.record(apply_async or task.apply_async, args, kwargs, options)
     return [serialize(task.app, each) for each in recorder.published]
 
 

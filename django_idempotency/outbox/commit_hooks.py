@@ -12,18 +12,20 @@ from itertools import pairwise
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..claims.claim import find_outermost_claim
+from ..core.scope import is_of_function
 from ..internals.django import db
 from ..transactions.errors import error_class
-from .sending import Sender
+from .dispatching import Dispatcher
 
 logger = logging.getLogger("django_idempotency")
 
 
 @dataclass(eq=False)
 class TaskHook:
-    sender: Sender
+    dispatcher: Dispatcher
     is_followed: bool = field(default=False, init=False)
-    """Whether the next hook has the same sender, and no rollback can drop it without this one."""
+    """Whether the next hook has the same dispatcher, and no rollback can drop it without this one."""
 
     def __call__(self) -> None:
         self.run(records=not self.is_followed)
@@ -43,7 +45,7 @@ class TaskHook:
 
     def _record(self) -> None:
         try:
-            self.sender.confirmed.record()
+            self.dispatcher.record()
         except Exception as failure:  # noqa: BLE001 - the effect is committed
             logger.warning("Tasks that were sent are left to the sweep: %s", error_class(failure))
 
@@ -53,13 +55,20 @@ class TaskHook:
         # Two pairs: the previous hook may have been in a block of its own, which has ended since.
         latest = db.hooks_of(connection)[-3:]
         for (savepoints, hook, _), (next_savepoints, next_hook, _) in pairwise(latest):
-            if isinstance(hook, TaskHook) and isinstance(next_hook, TaskHook) and hook.sender is next_hook.sender:
+            if (
+                isinstance(hook, TaskHook)
+                and isinstance(next_hook, TaskHook)
+                and hook.dispatcher is next_hook.dispatcher
+            ):
                 still_open = next_savepoints & latest[-1][0]
                 hook.is_followed = still_open - {None} <= savepoints  # None is a block without a savepoint.
 
 
-def find_sender(connection: BaseDatabaseWrapper) -> Sender:
-    """Return the sender of the tasks that already wait for the COMMIT, or a new one."""
-    senders = (hook.sender for _, hook, _ in reversed(db.hooks_of(connection)) if isinstance(hook, TaskHook))
+def find_dispatcher(connection: BaseDatabaseWrapper) -> Dispatcher:
+    """Return the dispatcher of the tasks that already wait for the COMMIT, or a new one."""
+    dispatchers = (hook.dispatcher for _, hook, _ in reversed(db.hooks_of(connection)) if isinstance(hook, TaskHook))
     # The hooks of another database may wait for this COMMIT too.
-    return next((each for each in senders if each.alias == connection.alias), None) or Sender(connection.alias)
+    if found := next((each for each in dispatchers if each.alias == connection.alias), None):
+        return found
+    claim = find_outermost_claim()
+    return Dispatcher(connection.alias, has_client=claim is None or not is_of_function(claim.row.scope))

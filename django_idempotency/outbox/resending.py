@@ -22,8 +22,8 @@ from typing import NamedTuple
 from ..models import StagedTask
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
-from .queues import Message
-from .sending import BATCH_SECONDS
+from .dispatching import BATCH_SECONDS
+from .queues.base import Message
 from .stored_messages import read_message
 from .threads import send_within
 

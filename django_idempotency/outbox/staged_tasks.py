@@ -6,11 +6,9 @@ Adding or taking rows also notes in ``primaries`` whether PostgreSQL has a synch
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from random import random
-from uuid import UUID
+from datetime import timedelta
 
 from django.db import connections, transaction
 from django.db.models import Count, F, Min, Q, QuerySet, Value
@@ -20,13 +18,16 @@ from ..internals.django.querysets import delete_without_signals
 from ..models import StagedTask
 from ..storage import store_for
 from ..storage.ages import span
-from ..storage.base import as_kept, first_never
+from ..storage.base import first_never
 from ..storage.dialects import Later, Now
 from ..storage.layouts import is_flat
 from ..storage.standbys import PRIMARY, primaries
 from ..transactions.state import time_limit
 
 BATCH = 200
+
+_BATCH_BYTES = 256 * 1024
+"""MariaDB limits the size of a statement, and a driver needs several times that size in memory."""
 
 # Seconds for which a task is left to the process that has staged it, and to a sweeper that has taken it.
 _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
@@ -39,15 +40,23 @@ _ROW = "(%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_int
 
 # Nor can it delete and update in one statement.
 _DELETE_AND_CHANGE_KIND = """
-WITH sent AS (DELETE FROM idempotency_staged_task WHERE id = ANY(%s))
+WITH sent AS (DELETE FROM idempotency_staged_task WHERE id = ANY(%s::uuid[]))
 UPDATE idempotency_staged_task SET kind = %s, due_at = statement_timestamp() + make_interval(secs => %s)
 WHERE id = %s AND kind = %s
 """
 
 
-def add(alias: str, *rows: StagedTask) -> None:
-    for start in range(0, len(rows), BATCH):
-        _add_batch(alias, rows[start : start + BATCH])
+def add(alias: str, rows: Iterable[StagedTask]) -> None:
+    batch: list[StagedTask] = []
+    size = 0
+    for row in rows:
+        if batch and (len(batch) == BATCH or size + len(row.message) > _BATCH_BYTES):
+            _add_batch(alias, batch)
+            batch, size = [], 0
+        batch.append(row)
+        size += len(row.message)
+    if batch:
+        _add_batch(alias, batch)
 
 
 def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
@@ -65,16 +74,17 @@ def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
     StagedTask.objects.using(alias).bulk_create(rows)
 
 
-def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID] = ()) -> list[StagedTask]:
+def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
     """Return a batch of tasks, and hide it from other sweepers for a while.
 
     :param without: the names of tasks to skip.
-    :param own: take only these tasks, which the caller has staged, unless a sweeper has taken or tried them.
     """
     connection = connections[alias]
-    tasks = StagedTask.objects.using(alias).exclude(name__in=without)
+    tasks = StagedTask.objects.using(alias).exclude(name__in=without).filter(due_at__lte=Now())
     tasks = tasks.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
-    rows = _take_own(alias, tasks.filter(pk__in=own)) if own else _take_unlocked(alias, tasks)
+    with transaction.atomic(using=alias):
+        rows: list[StagedTask] = list(tasks.select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
+        _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
     if rows and is_flat(alias):
         _ask_coordinator(alias)
     elif rows:
@@ -82,23 +92,10 @@ def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID]
     return rows
 
 
-def _take_unlocked(alias: str, tasks: QuerySet[StagedTask]) -> list[StagedTask]:
-    with transaction.atomic(using=alias):
-        rows = list(tasks.filter(due_at__lte=Now()).select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
-        _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
-    return rows
-
-
-def _take_own(alias: str, tasks: QuerySet[StagedTask]) -> list[StagedTask]:
-    """Use no transaction: a host may freeze the process after its response, and sweepers skip locked rows."""
-    # The random part tells these rows from those that a sweeper takes at the same moment.
-    seconds = store_for(alias).now() + _LEFT_TO_SWEEPER - random()  # noqa: S311 - no secret
-    hidden_until = datetime.fromtimestamp(seconds, timezone.utc)
-    if connections[alias].vendor != "postgresql":  # PostgreSQL would take a naive time for local.
-        hidden_until = as_kept(hidden_until)
-    if not tasks.filter(failures=0, due_at__lte=_in(_LEFT_TO_SENDER)).update(due_at=hidden_until):
-        return []
-    return list(tasks.filter(due_at=hidden_until))
+def take_own(alias: str, row: StagedTask) -> bool:
+    """Hide a task that the caller has staged from sweepers, unless one has taken or tried it."""
+    untouched = _select(alias, [row]).filter(failures=0, due_at__lte=_in(_LEFT_TO_SENDER))
+    return bool(untouched.update(due_at=_in(_LEFT_TO_SWEEPER)))
 
 
 def _ask_coordinator(alias: str) -> None:
@@ -124,11 +121,10 @@ def change_kind(alias: str, row: StagedTask, old: str, new: str, *, deleting: Se
     :param deleting: other rows, which are deleted first, or in the same statement.
     """
     connection = connections[alias]
-    if deleting and connection.vendor == "postgresql" and not is_flat(alias):
+    if connection.vendor == "postgresql" and not is_flat(alias):
         with connection.cursor() as cursor:
-            cursor.execute(
-                _DELETE_AND_CHANGE_KIND, [[each.pk for each in deleting], new, _LEFT_TO_SWEEPER, row.pk, old]
-            )
+            ids = "{" + ",".join(each.pk.hex for each in deleting) + "}"  # The driver takes long to adapt a list.
+            cursor.execute(_DELETE_AND_CHANGE_KIND, [ids, new, _LEFT_TO_SWEEPER, row.pk.hex, old])
             return bool(cursor.rowcount)
     delete(alias, deleting)
     return bool(_select(alias, [row]).filter(kind=old).update(kind=new, due_at=_in(_LEFT_TO_SWEEPER)))

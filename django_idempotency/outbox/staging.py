@@ -17,7 +17,7 @@ from ..models import StagedTask
 from ..storage.packets import require_room_in_packet
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
-from .commit_hooks import TaskHook, find_sender
+from .commit_hooks import TaskHook, find_dispatcher
 from .queues import pack
 from .sending import send_committed
 from .stored_messages import encode_message
@@ -55,8 +55,8 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     message = encode_message(pack_schemas(), packed, staged_id)
     require_room_in_packet(connections[alias], message, f"The task {name}")
     row = StagedTask(id=staged_id, kind=kind, name=name, message=message)
-    staged_tasks.add(alias, row)
-    _StagedTaskHook(find_sender(connections[alias]), row).register(connections[alias])
+    staged_tasks.add(alias, [row])
+    _StagedTaskHook(find_dispatcher(connections[alias]), row).register(connections[alias])
     return str(staged_id)
 
 
@@ -88,6 +88,6 @@ class _StagedTaskHook(TaskHook):
         note_effect()
         outer = current_claim.set(None)  # An eager task must not run under the key of its sender.
         try:
-            send_committed(self.sender, self.row)
+            send_committed(self.dispatcher, self.row)
         finally:
             current_claim.reset(outer)

@@ -13,7 +13,7 @@ from ..storage.encryption import decrypt, encrypt
 from ..storage.tenants import call_in_schemas
 from . import staged_tasks
 from .queues import unpack
-from .queues.base import HeldMessage, Message, UnbuiltMessage
+from .queues.base import DeferredMessage, Message, UnbuiltMessage
 
 
 def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
@@ -22,7 +22,7 @@ def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
     return encrypt(message, bound_to=str(staged_id)) if current().ENCRYPTION_KEYS else message
 
 
-def encode_held_message(packed: bytes, staged_id: UUID) -> bytes:
+def encode_deferred_message(packed: bytes, staged_id: UUID) -> bytes:
     """Always encrypt: the caller of ``delay()`` expects no row, and may pass a token. Sending it needs no tenant."""
     return encrypt(b"{}\n" + packed, bound_to=str(staged_id))
 
@@ -32,7 +32,7 @@ def _decode_message(row: StagedTask) -> tuple[bytes, bytes]:
     return schemas, packed
 
 
-def read_message(row: StagedTask) -> Message | UnbuiltMessage | HeldMessage:
+def read_message(row: StagedTask) -> Message | UnbuiltMessage | DeferredMessage:
     schemas, packed = _decode_message(row)
     message = unpack(row.kind, row.name, packed, str(row.pk))
     if not isinstance(message, Message):

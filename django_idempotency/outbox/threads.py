@@ -11,7 +11,7 @@ from django.db import connections
 
 from ..core.processes import per_process
 from .errors import BrokerUnreachable
-from .queues import Message, Producers
+from .queues.base import Message, Producers
 
 _LINGER_SECONDS = 0.5
 """A backend may keep its queue in a database. Its connection stays open for this long, for the next task."""
@@ -30,6 +30,15 @@ class _Batch:
 _idle = per_process(LifoQueue[SimpleQueue[_Batch]])
 """The inboxes of the threads that have nothing to do. They keep their connections, so the latest is used first."""
 
+_hanging = per_process(dict[object, _Batch])
+"""For each broker, the latest batch whose caller has stopped waiting."""
+
+
+def is_hanging(broker: object) -> bool:
+    """Return whether a thread still waits for this broker, although its caller has given up."""
+    batch = _hanging().get(broker)
+    return batch is not None and not batch.done.is_set()
+
 
 def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception | None]:
     """Return the error of each message, or ``None`` if it is confirmed.
@@ -46,6 +55,7 @@ def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception |
     inbox.put(batch)
     if not batch.done.wait(seconds):
         batch.given_up.set()
+        _hanging()[messages[0].broker] = batch
     return batch.errors.copy() or [BrokerUnreachable()]
 
 

@@ -16,12 +16,12 @@ from ..conf import current
 from ..core.errors import OutcomeUnknown
 from ..core.fingerprint import Content, JsonBody
 from ..core.progress import Progress
-from ..core.scope import build_scope, endpoint_name
+from ..core.scope import RUN, build_scope, endpoint_name
 from ..core.states import ClaimVersion
 from ..functions import run_under_key
 from ..models import Deadline
 from ..operations import Answer, Operation
-from ..operations.answers import RUN, read_body
+from ..operations.answers import read_body
 from ..operations.hold_reasons import UnansweredCall, UnexecutedCall
 from ..recovery.settling import SweptClaim, sweep_claim
 from ..storage import store_for

@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 from asyncio import CancelledError
 from collections.abc import Callable
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -25,6 +26,9 @@ from ..signals import report
 from .state import find_last_commit
 
 logger = logging.getLogger("django_idempotency")
+
+is_in_hook: ContextVar[bool] = ContextVar("django_idempotency_is_in_hook", default=False)
+"""Whether a hook runs that has waited for the COMMIT of a key."""
 
 
 def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | None = None) -> None:
@@ -79,8 +83,11 @@ def run_dropped_hooks(hooks: list[Any]) -> None:
 
 
 def _run_hook(hook: Callable[[], object]) -> None:
+    token = is_in_hook.set(True)
     try:
         hit_failpoint("before_hooks")
         hook()
     except (Exception, CancelledError):  # async_to_sync() raises the latter if its task is cancelled.
         logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")
+    finally:
+        is_in_hook.reset(token)

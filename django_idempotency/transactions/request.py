@@ -14,8 +14,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from .blocks import Block, refuse_outer_block
+from .deferred_work import store_deferred_work
 from .errors import is_temporary
-from .held_work import store_held_work
 from .on_commit import isolate_hooks
 from .state import mark_beginning, require_commit
 
@@ -82,7 +82,7 @@ class RequestTransactions:
 
     def isolate_hooks(self) -> dict[str, list[Any]]:
         """Keep a failing ``on_commit`` hook from cancelling the others. Return the hooks of each alias that commits."""
-        store_held_work(self)  # Celery messages that wait for the COMMIT get rows, to survive a crash too.
+        store_deferred_work(self)  # Messages that wait for the COMMIT get rows, to survive a crash too.
         return {alias: isolate_hooks(block.connection) for alias, block in self.blocks.items() if block.outermost}
 
     def commit(self, last: str | None = None) -> None:

@@ -95,7 +95,7 @@ class Writes(db.TransparentWrapper):
     has_failed_query = False
     """Whether a statement has failed in one of the transactions, outside the code's own ``atomic()`` blocks."""
 
-    _is_in_handler = True
+    is_in_handler = True
     _has_other_effect = False  # Set by note_effect().
     _failed: tuple[tuple[BaseDatabaseWrapper, object], ...] = ()  # The latest statements that have failed.
 
@@ -138,7 +138,7 @@ class Writes(db.TransparentWrapper):
                 self.note_statement(connection, sql)
             raise
         # From the driver's cursor, because the look-up through Django's wrapper is slow.
-        self._unread.append((connection, sql, context["cursor"].cursor.rowcount, self._is_in_handler))
+        self._unread.append((connection, sql, context["cursor"].cursor.rowcount, self.is_in_handler))
         if len(self._unread) > _MOST_UNREAD:
             self._read()
         return result
@@ -148,20 +148,20 @@ class Writes(db.TransparentWrapper):
 
     def note_statement(self, connection: BaseDatabaseWrapper, sql: object) -> None:
         """Note a statement of which nobody knows how many rows it has changed."""
-        self._unread.append((connection, sql, -1, self._is_in_handler))
+        self._unread.append((connection, sql, -1, self.is_in_handler))
 
     def note_effect(self) -> None:
         """Note something that no rollback undoes, such as a message to a broker."""
-        self._has_other_effect |= self._is_in_handler
+        self._has_other_effect |= self.is_in_handler
 
     def enter_handler(self) -> None:
         """Count writes as the handler's again. A batch request calls its handler once for each item."""
-        self._is_in_handler = True
+        self.is_in_handler = True
 
     def leave_handler(self) -> None:
         """Whatever is written from now on is incidental."""
-        if self._is_in_handler:
-            self._is_in_handler = False
+        if self.is_in_handler:
+            self.is_in_handler = False
             for each in self._transactions.values():
                 each.has_hook_of_handler = has_new_hooks(each.connection, each.hooks)
 
@@ -195,7 +195,7 @@ class Writes(db.TransparentWrapper):
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)
         has_hook = has_new_hooks(transaction.connection, transaction.hooks)
-        if log.changes.effect_table or (has_hook and (self._is_in_handler or transaction.has_hook_of_handler)):
+        if log.changes.effect_table or (has_hook and (self.is_in_handler or transaction.has_hook_of_handler)):
             return Written.EFFECT
         unseen = transaction.ask_server(log)
         if unseen is Written.NOTHING and (has_hook or log.changes.incidental_tables):

@@ -8,28 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from . import django_tasks
-from .base import (
-    CELERY_CALL,
-    CELERY_HELD,
-    CELERY_MESSAGE,
-    CELERY_TAKEN,
-    DJANGO,
-    HeldMessage,
-    Message,
-    Producers,
-    UnbuiltMessage,
-)
-
-__all__ = [
-    "CELERY_HELD",
-    "CELERY_TAKEN",
-    "HeldMessage",
-    "Message",
-    "Producers",
-    "UnbuiltMessage",
-    "pack",
-    "unpack",
-]
+from .base import CELERY_CALL, CELERY_MESSAGE, DEFERRED, DJANGO, TAKEN, DeferredMessage, Message, UnbuiltMessage
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
@@ -52,17 +31,17 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
     raise TypeError(f"stage() takes a task of Celery or django.tasks, not a {type(task).__name__}.")
 
 
-def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage | HeldMessage:
+def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage | DeferredMessage:
     if kind in (CELERY_MESSAGE, CELERY_CALL):
         from . import celery
 
         if kind == CELERY_MESSAGE:
             return celery.unpack_message(name, packed, staged_id)
         return celery.unpack_call(name, packed, staged_id)
-    if kind in (CELERY_HELD, CELERY_TAKEN):
-        from . import celery_held
+    if kind in (DEFERRED, TAKEN):
+        from . import celery_deferred
 
-        return celery_held.unpack(packed)
+        return celery_deferred.unpack(packed)
     if kind == DJANGO:
         return django_tasks.unpack(name, packed)
     raise NotImplementedError(f"A later version has staged this task as {kind!r}.")

@@ -13,9 +13,9 @@ CELERY_CALL = "celery"
 """The arguments of a task that is eager, overrides ``apply_async()``, or was staged in format 3."""
 CELERY_MESSAGE = "celery-message"
 """The finished message of a staged task of Celery, from format 4 on."""
-CELERY_HELD = "celery-held"
-"""The message of a plain call of Celery, which nobody has sent. A sweeper of format 7 leaves it alone."""
-CELERY_TAKEN = "celery-taken"
+DEFERRED = "celery-held"
+"""A deferred message of any queue, which nobody has sent."""
+TAKEN = "celery-taken"
 """Such a message that somebody has begun to send."""
 
 Producers = dict[Any, Any]
@@ -53,16 +53,38 @@ class Message:
 
 
 @dataclass(frozen=True)
-class HeldMessage:
+class DeferredMessage:
     """The message of a plain ``delay()`` that has waited for the COMMIT. Its task may not be safe to run twice."""
 
     connect: Callable[[Producers], object]
+    """Returns when the broker has answered."""
     send: Callable[[Producers], object]
     """Raises ``MayBeSent`` unless it knows whether the broker has the message."""
     broker: object
     task_id: str
-    may_repeat: bool
+    may_repeat: bool = False
     """Whether ``@once`` would recognise a second delivery."""
+    prepare: Callable[[], object] = lambda: None
+    """Called just before ``send``, but in the thread of the request."""
+
+
+@dataclass(frozen=True)
+class DeferredCall:
+    """What the module of a queue passes to ``defer``."""
+
+    name: str
+    packed: bytes
+    """What the row stores, for ``unpack``."""
+    read: Callable[[], DeferredMessage]
+    task_ids: frozenset[str]
+    """Its own id, and those of the tasks that follow it. Whoever waits for one of them needs this message."""
+    group: str | None = None
+    error_class: type[Exception] = ConnectionError
+    """What the queue raises if its broker fails."""
+
+    @property
+    def related(self) -> set[str]:
+        return {self.name, self.group or self.name}
 
 
 @dataclass(frozen=True)

@@ -37,7 +37,7 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
         merged = task.clone(args, kwargs)  # type: ignore[attr-defined]
         task, args, kwargs, options = merged.type, merged.args, merged.kwargs, merged.options
     path = task.run.__module__, task.__name__
-    if _find_task(task.name, *path).app is not task.app:
+    if find_task(task.name, *path).app is not task.app:
         raise TypeError("a sweeper would find it in another Celery app")
     # That of the class: autoretry_for puts a wrapper on the instance, whose signature may still have "self".
     run = getattr_static(task.__class__, "run").__get__(task, task.__class__)
@@ -52,13 +52,13 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
                 "producer that it was given. Remove that attribute, or pass each call on at once with all its options."
             )
         else:
-            kind, content = CELERY_CALL, _describe_call(task, args, kwargs, options)
+            kind, content = CELERY_CALL, describe_call(task, args, kwargs, options)
     except (EncodeError, SerializerNotInstalled) as error:
         raise TypeError(str(error)) from error
     return kind, task.name, json.dumps({"path": path} | content).encode()  # type: ignore[no-untyped-call]
 
 
-def _describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     serializer = options.get("serializer", task.serializer)
     body = serialization.dumps((args, kwargs), serializer)  # type: ignore[no-untyped-call]
     arguments = {"args": args, "kwargs": kwargs} if serializer == "json" else {"body": body}
@@ -69,7 +69,7 @@ def unpack_message(name: str, packed: bytes, staged_id: str) -> Message:
     content = json.loads(packed)  # type: ignore[no-untyped-call]
     if not content["publications"]:  # The task's own apply_async() has dropped the call, or sent it in another way.
         return Message(lambda _: None, None)
-    task = _find_task(name, *content["path"])
+    task = find_task(name, *content["path"])
     _warn_unless_resent(task)
     app = task.app
     if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
@@ -92,23 +92,31 @@ def unpack_message(name: str, packed: bytes, staged_id: str) -> Message:
 
 def unpack_call(name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
     call = json.loads(packed)  # type: ignore[no-untyped-call]
-    task = _find_task(name, *call["path"])
+    task = find_task(name, *call["path"])
     _warn_unless_resent(task)
-    args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
-    app, options = task.app, call["options"] | {"task_id": staged_id}
+    app = task.app
+    call["options"]["task_id"] = staged_id
+    args, kwargs, options = read_call(task, call)
     if app.conf.task_always_eager:
         options["throw"] = True  # A task that fails is kept, whether its error propagates or not.
         return Message(lambda _: task.apply_async(args, kwargs, **options), None, app.conf.task_eager_propagates)
 
     def build() -> tuple[str, bytes]:
-        age = int(time.time() - call.get("staged_at", time.time()))
-        for option in ("countdown", "expires"):
-            if age > 0 and isinstance(seconds := options.get(option, getattr(task, option, None)), int | float):
-                options[option] = seconds - age
-        content = {"path": call["path"], "publications": capture(task, tuple(args), kwargs, options)}
+        content = {"path": call["path"], "publications": capture(task, args, kwargs, options)}
         return CELERY_MESSAGE, json.dumps(content).encode()  # type: ignore[no-untyped-call]
 
     return UnbuiltMessage(build)
+
+
+def read_call(task: Any, call: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any], dict[str, Any]]:
+    """Return the arguments and the options of ``describe_call``. Durations count from that call."""
+    args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
+    options = dict(call["options"])
+    age = int(time.time() - call.get("staged_at", time.time()))
+    for option in ("countdown", "expires"):
+        if age > 0 and isinstance(seconds := options.get(option, getattr(task, option, None)), int | float):
+            options[option] = seconds - age
+    return tuple(args), kwargs, options
 
 
 def _decode_arguments(task: Any, content_type: str, encoding: str, body: bytes | str) -> Any:
@@ -118,7 +126,7 @@ def _decode_arguments(task: Any, content_type: str, encoding: str, body: bytes |
     return serialization.loads(body, content_type, encoding, accept=accepted)  # type: ignore[no-untyped-call]
 
 
-def _find_task(name: str, module: str, attribute: str) -> Any:
+def find_task(name: str, module: str, attribute: str) -> Any:
     with suppress(ImportError, AttributeError):  # It may have moved, and kept its name.
         task = getattr(import_module(module), attribute)
         if hasattr(task, "apply_async") and task.name == name:

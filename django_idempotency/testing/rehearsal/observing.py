@@ -15,7 +15,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
 from django.db import InternalError, transaction
 
-from ...claims.early_tasks import watch_eager_tasks
 from ...core.contexts import contextmanager
 from ...core.request_outcomes import RequestOutcome
 from ...internals.django.testing import within_test_environment
@@ -38,7 +37,6 @@ def start_observing() -> None:
     noticed.connect(_note_warning)
     got_request_exception.connect(_note_exception)
     logging.getLogger("django_idempotency").addFilter(_note_log_record)
-    watch_eager_tasks()
 
 
 @contextmanager

@@ -27,7 +27,7 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
             "IDEMPOTENCY_FAILPOINTS": f"{kill_at}:kill" if kill_at else "",
         }
         # A busy machine may need more than a second to connect.
-        patient = "import django_idempotency.outbox.sending as s; s._PATIENCE_SECONDS = 60; place("
+        patient = "import django_idempotency.outbox.dispatching as s; s._PATIENCE_SECONDS = 60; place("
         code = PLACE.format(order).replace("place(", patient if kill_at else "place(")
         return subprocess.call([sys.executable, "-c", code], env=os.environ | broker.environment | environment)
 

@@ -20,7 +20,7 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import celery_messages, sending, stage
+from django_idempotency.outbox import celery_messages, dispatching, sending, stage
 from tests.support.processes.broker_proxy import BrokerProxy
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -44,7 +44,7 @@ class TenantTask(DjangoTask):
 @pytest.fixture
 def make_task(broker, monkeypatch):
     # A busy machine may need more than a second to connect.
-    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 30)
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 30)
     with Celery(broker=broker.url, set_as_current=False, fixups=[]) as app:
         options = broker.options | {"confirm_publish": True}
         app.conf.update(broker_transport_options=options, task_default_queue=broker.queue)

@@ -26,7 +26,7 @@ from django_idempotency.core.errors import InProgress, StoreUnavailable
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import dispatching, stage
 from django_idempotency.outbox.staged_tasks import measure_backlog
 from django_idempotency.recovery.sweeping import Sweep
 from django_idempotency.tasks import IdempotentTask
@@ -61,7 +61,7 @@ class Worker:
 @pytest.fixture
 def worker(committed_on_server, broker, monkeypatch):
     mail.reset_mock(side_effect=True)
-    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)  # for a busy machine
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 60)  # for a busy machine
     with Celery(set_as_current=False, fixups=[]) as app:
         app.conf.update(broker_url=broker.url, broker_transport_options=broker.options, task_default_queue=broker.queue)
         options = {"autoretry_for": (OSError,), "default_retry_delay": 3600}

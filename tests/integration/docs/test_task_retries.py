@@ -27,7 +27,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.operations.definitions import registry
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import dispatching, stage
 from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
 from tests.support.payments.card_payments import CardPayer
@@ -130,7 +130,7 @@ def test_the_mailing_reaches_each_reader_once(worker, monkeypatch, mailoutbox, d
     addresses = [f"{name}@example.com" for name in ("ada", "bob", "eve")]
     for address in addresses:
         django_user_model.objects.create(username=address, email=address)
-    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)  # for a busy machine
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 60)  # for a busy machine
     steps = {"a mail": Mock(wraps=send_mail), "the list": Mock(wraps=stage)}
     if failing in steps:
         steps[failing].side_effect = chain([DEFAULT, OSError], repeat(DEFAULT))  # It fails for Bob.

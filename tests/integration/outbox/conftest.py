@@ -10,7 +10,7 @@ from django.http import HttpResponse
 
 from django_idempotency import failpoints
 from django_idempotency.http import idempotent_view
-from django_idempotency.outbox import sending
+from django_idempotency.outbox import dispatching
 
 
 class CeleryShop:
@@ -56,8 +56,7 @@ def notify(text):
 
 @pytest.fixture
 def celery_shop(rf, monkeypatch):
-    monkeypatch.setattr(sending, "_FOREGROUND_SECONDS", 60)  # A busy machine would leave tasks to a thread.
-    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 60)
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 60)
     name = str(uuid4())  # All apps of a process share the memory.
     with Celery(name, broker=f"memory://{name}/", backend="cache+memory://", set_as_current=False, fixups=[]) as app:
         app.conf.task_default_queue = name

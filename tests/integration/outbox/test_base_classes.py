@@ -13,7 +13,7 @@ from django.db import connection, transaction
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import celery_brokers, sending, stage, staged_tasks
+from django_idempotency.outbox import celery_brokers, dispatching, sending, stage, staged_tasks
 from django_idempotency.outbox.errors import BrokerUnreachable
 from django_idempotency.outbox.queues import celery as celery_queue
 from django_idempotency.tasks import IdempotentTask
@@ -70,8 +70,7 @@ def without_base(order): ...
 
 @pytest.fixture(autouse=True)
 def fresh(monkeypatch):
-    monkeypatch.setattr(sending, "_avoided_until", {})
-    monkeypatch.setattr(sending, "_PATIENCE_SECONDS", 30)
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 30)
     locks.clear()
     user.set("ann")
     receive()

@@ -12,7 +12,7 @@ from django.test.utils import CaptureQueriesContext
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import Unroutable, celery_brokers, sending, stage
-from django_idempotency.outbox.commit_hooks import TaskHook, find_sender
+from django_idempotency.outbox.commit_hooks import TaskHook, find_dispatcher
 from django_idempotency.outbox.errors import BrokerUnreachable
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.tasks import IdempotentTask
@@ -32,7 +32,6 @@ def receipt(text, staged_id): ...
 
 @pytest.fixture
 def shop(celery_shop, monkeypatch):
-    monkeypatch.setattr(sending, "_avoided_until", {})
     celery_shop.receipt = celery_shop.app.task(receipt, name="shop.receipt", base=IdempotentTask, shared=False)
     for task in celery_shop.notify, celery_shop.receipt:
         monkeypatch.setitem(current_app.tasks, task.name, task)  # where stage() and a sweeper look for it
@@ -193,7 +192,7 @@ def test_a_hook_of_the_project_keeps_its_place_and_finds_the_tasks_before_it_rec
 def test_a_task_does_not_share_the_sender_of_another_database():
     with transaction.atomic():
         TaskHook(sending.Sender("other")).register(connection)  # as after defer_hooks()
-        assert find_sender(connection).alias == "default"
+        assert find_dispatcher(connection).alias == "default"
         transaction.set_rollback(True)
 
 

@@ -23,7 +23,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.operations import operation
-from django_idempotency.outbox import sending, stage, staged_tasks
+from django_idempotency.outbox import stage, staged_tasks
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.tasks import IdempotentTask
 from tests.support.payments.card_payments import let_time_pass
@@ -75,7 +75,6 @@ if django.VERSION >= (6, 0):
 @pytest.fixture(autouse=True)
 def eager(monkeypatch):
     app.conf.update(task_always_eager=True, task_eager_propagates=False)
-    monkeypatch.setattr(sending, "_avoided_until", {})
     delivered.clear()
 
 

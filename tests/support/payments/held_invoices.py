@@ -7,7 +7,7 @@ from django.http import HttpResponse
 from django.test import RequestFactory
 
 from django_idempotency.http import idempotent_view
-from django_idempotency.outbox import sending
+from django_idempotency.outbox import dispatching
 from example_project.payments.models import Transfer
 
 from . import invoice_tasks, invoices
@@ -33,7 +33,7 @@ def total(numbers):
 
 def post(order, act):
     # A busy machine may need more than a second to connect.
-    sending._PATIENCE_SECONDS, sending._FOREGROUND_SECONDS = 5, 60
+    dispatching._PATIENCE_SECONDS = 5
 
     @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
     def view(request):

@@ -8,7 +8,6 @@ from uuid import uuid4
 
 from celery import Celery
 from django.db import connection, transaction
-from django.db.backends.signals import connection_created
 from django.http import HttpResponse
 from django.test import RequestFactory
 from psycopg.pq import TransactionStatus
@@ -16,7 +15,7 @@ from psycopg.pq import TransactionStatus
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import stage
 from django_idempotency.tasks import IdempotentTask
 
 from ..models import Payment
@@ -44,7 +43,7 @@ def delay_on_commit(payment: int, address: str) -> None:
 
 def list_rows() -> list[Row]:
     ways = {
-        "held": notify.delay,
+        "deferred": notify.delay,
         "staged": partial(stage, notify),
         "staged IdempotentTask": partial(stage, send_receipt),
     }
@@ -84,7 +83,6 @@ def _build_post(start: Start, number: int, protect: Callable | None = None) -> C
 
     def post(key: str | None = None) -> None:
         assert pay(RequestFactory().post("/", headers={"Idempotency-Key": key or str(uuid4())})).status_code == 201
-        sending._background().wait(60)
 
     return post
 
@@ -99,7 +97,6 @@ def _time(post: Callable[[], None]) -> Probe:
 
 
 def _count_round_trips(post: Callable[[], None]) -> int:
-    """Also count those of the background thread, but not what it takes to connect."""
     trips = []
 
     def count(execute, sql, params, many, context):
@@ -108,14 +105,8 @@ def _count_round_trips(post: Callable[[], None]) -> int:
         trips.append(3 if begins else 1)  # BEGIN and COMMIT pass no wrapper.
         return execute(sql, params, many, context)
 
-    def watch(connection, **_):
-        if count not in connection.execute_wrappers:
-            connection.execute_wrappers.append(count)
-
-    connection_created.connect(watch)
     with connection.execute_wrapper(count):
         post()
-    connection_created.disconnect(watch)
     _clear_sent()
     return sum(trips)
 

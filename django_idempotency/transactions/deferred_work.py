@@ -1,7 +1,7 @@
 """Let the outbox act just before the COMMIT of a claim, and after the end of its transaction.
 
-A Celery message that a view sends after a write is *held*: it waits for the COMMIT. The core may not import the outbox,
-so the outbox registers such messages here.
+A message that a view sends after a write is *deferred*: it waits for the COMMIT. The core may not import the outbox, so
+the outbox registers such messages here.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class HeldWork(Protocol):
-    """The messages of Celery that wait for one COMMIT."""
+class DeferredWork(Protocol):
+    """The messages that wait for one COMMIT."""
 
     def drop(self, hooks: list[object]) -> None:
         """Let a rollback discard the messages that these ``on_commit`` hooks would send."""
@@ -22,11 +22,11 @@ class HeldWork(Protocol):
         """After the transaction has ended, send the messages that must survive a rollback."""
 
 
-held_work: dict[object, HeldWork] = {}
-"""What each ``RequestTransactions`` holds, from its first held message until ``settle()``."""
+deferred_work: dict[object, DeferredWork] = {}
+"""What each ``RequestTransactions`` has deferred, from its first message until ``settle()``."""
 
 
-def store_held_work(transactions: object) -> None:
+def store_deferred_work(transactions: object) -> None:
     """Call this when all code of the project has run, and the transaction is about to commit."""
-    if held := held_work.get(transactions):
-        held.store()
+    if deferred := deferred_work.get(transactions):
+        deferred.store()

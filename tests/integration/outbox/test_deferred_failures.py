@@ -18,9 +18,8 @@ from django_idempotency import IdempotencyMode, failpoints
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import sending
-from django_idempotency.outbox.confirmed_tasks import ConfirmedTasks
 from django_idempotency.outbox.sending import send_due
-from django_idempotency.outbox.sending_once import send_once
+from django_idempotency.outbox.sending_deferred import send_once
 from django_idempotency.outbox.stored_messages import read_message
 from tests.support.payments.card_payments import let_time_pass
 from tests.support.timing.waiting import eventually
@@ -119,7 +118,7 @@ def test_a_task_under_once_is_only_listed_if_a_copy_could_repeat_work(shop, send
 
 def test_a_task_under_once_is_only_listed_when_its_record_may_have_expired(shop):
     post_and_fail(shop, "after_sent", lambda: declare_once(shop).delay("a"))
-    with patch("django_idempotency.outbox.queues.celery_held.time") as clock:
+    with patch("django_idempotency.outbox.queues.celery_deferred.time") as clock:
         clock.time.return_value = (timezone.now() + timedelta(days=1)).timestamp()
         sweep()
     assert (shop.sent, StagedTask.objects.count()) == (["a"], 1)

@@ -1,0 +1,324 @@
+"""Let the message of a queue wait for the COMMIT of a key.
+
+A message is *deferred* if the transaction of a key is open, in a view, a ``@once`` function or a phase, and something
+has been written in it. From an event loop or another thread, it is deferred even before any write. The module of its
+queue calls ``defer``, its row is written just before the COMMIT, and ``sending_deferred`` sends it afterwards. Without
+a row, the client would get its 201 while the broker is down, and the task would be lost.
+
+- A rollback drops it, also that of the project's own ``atomic()`` block.
+- An *alert*, which is a message from an ``except`` block, goes out after the rollback too, unless the process dies
+  first, or a ``@once`` function has joined a transaction without a key that is rolled back after it has returned.
+- In a hook of ``on_commit``, the row commits by itself, and the message is sent at once.
+- Waiting for a result sends its message, and the others of the same task or group. So does polling, which is reading a
+  task's state three times or more over at least 50 milliseconds.
+- Nothing is deferred between phases, in AT_MOST_ONCE mode, or in a ``TestCase``.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from time import monotonic
+from uuid import UUID, uuid4
+
+from django.core.exceptions import ObjectDoesNotExist
+from django.db import Error as DatabaseFailure, IntegrityError, connections
+
+from ..claims.claim import Claim, find_current_claim, note_effect
+from ..claims.transactional import TransactionalClaim
+from ..core.contexts import contextmanager
+from ..core.errors import OutcomeUnknown, StoreUnavailable
+from ..failpoints import hit_failpoint
+from ..internals.django import db
+from ..internals.django.querysets import is_caught_by_orm
+from ..models import StagedTask
+from ..storage.packets import require_room_in_packet
+from ..transactions.connecting import repeat_if_broken
+from ..transactions.deferred_work import deferred_work
+from ..transactions.errors import error_class
+from ..transactions.on_commit import is_in_hook
+from . import staged_tasks
+from .commit_hooks import TaskHook, find_dispatcher
+from .errors import MayBeSent, describe_failure
+from .queues.base import DEFERRED, TAKEN, DeferredCall
+from .sending_deferred import send_after_commit, send_unstored
+from .stored_messages import encode_deferred_message
+
+logger = logging.getLogger("django_idempotency")
+
+_POLLING_LOOKS, _POLLING_SECONDS = 3, 0.05
+"""A view that reads the state of a task this often, and for this long, is waiting for it, so it must be sent now."""
+
+_is_sent_at_once: ContextVar[bool] = ContextVar("django_idempotency_is_sent_at_once", default=False)
+
+
+@contextmanager
+def send_at_once() -> Iterator[None]:
+    """In this ``with`` block, a queue sends its messages at once, and does not wait for the COMMIT of the key.
+
+    Such a task does not see the rows that are not committed yet, and a rollback does not take it back.
+    """
+    token = _is_sent_at_once.set(True)
+    try:
+        yield
+    finally:
+        _is_sent_at_once.reset(token)
+
+
+# What the module of a queue calls. After sending a message at once, it calls note_effect().
+
+
+def must_defer() -> bool:
+    if _is_sent_at_once.get():
+        return False
+    if claims := _find_claims_in_transaction():
+        return any(map(_has_uncommitted_writes, claims))
+    claim = find_current_claim()
+    if claim is None or not claim.wraps_handler or not is_in_hook.get():
+        return False
+    return connections[claim.store.alias] is claim.connection  # An event loop cannot write a row.
+
+
+def defer(call: DeferredCall) -> None:
+    """:raises BeyondLimit: no row could hold the message."""
+    claims = _find_claims_in_transaction() or [*_find_claims()][:1]
+    # A function under @once may have joined the transaction of a view, which then commits its tasks.
+    owner = [claim for claim in claims if claim.connection is claims[0].connection][-1]
+    if connections[owner.store.alias] is owner.connection and not db.cannot_commit(owner.connection):
+        require_room_in_packet(owner.connection, call.packed, f"The task {call.name}")
+    tasks = deferred_work.get(owner.transactions)
+    if not isinstance(tasks, DeferredTasks):
+        tasks = deferred_work[owner.transactions] = DeferredTasks(owner)
+        owner.after_end.insert(0, tasks.settle)  # First, so that no other callback can keep it from running.
+    is_alert = _is_in_except_block(claims[0])
+    tasks.add(call, is_alert=is_alert)
+    if is_alert:
+        note_effect()
+
+
+def send_awaited(task_ids: set[str]) -> None:
+    """Call this before waiting for results. The view would wait for the task, and the task for the end of the view."""
+    for tasks in _find_deferred_tasks():
+        tasks.send_early(tasks.find(task_ids))
+
+
+def send_polled(task_ids: set[str]) -> None:
+    """Call this whenever somebody reads the state of a task."""
+    for tasks in _find_deferred_tasks():
+        tasks.send_early([task for task in tasks.find(task_ids) if task.note_look()])
+
+
+def _find_claims() -> Iterator[Claim]:
+    """Yield the current claim, and then those of its callers."""
+    claim = find_current_claim()
+    while claim is not None:
+        yield claim
+        claim = claim.outer
+
+
+def _find_claims_in_transaction() -> list[Claim]:
+    return [claim for claim in _find_claims() if is_in_transaction(claim)]
+
+
+def is_in_transaction(claim: Claim) -> bool:
+    """Return ``False`` in a hook of ``on_commit``, between phases, and in a ``TestCase``, which never commits."""
+    block = getattr(claim, "block", None)  # An operation has none before its first phase.
+    if block is None:
+        return False
+    open_blocks = db.find_blocks(block.connection)
+    return block.atomic in open_blocks and len(open_blocks) == db.count_blocks(block.connection)
+
+
+def _has_uncommitted_writes(claim: Claim) -> bool:
+    connection = claim.connection
+    if connections[connection.alias] is not connection:
+        return True  # An event loop or another thread is calling. It cannot ask what has been written.
+    return db.cannot_commit(connection) or (claim.writes is not None and claim.writes.are_uncommitted())
+
+
+def _is_in_except_block(claim: Claim) -> bool:
+    """A block around the whole function or phase does not count: if that fails, its retry starts the task again.
+
+    Nor does the view's block for a missing row, which usually creates that row, and is rolled back with it.
+    """
+    is_in_handler = claim.writes is not None and claim.writes.is_in_handler
+    error = sys.exc_info()[1]
+    while error is not None and (is_caught_by_orm(error) or (is_in_handler and isinstance(error, ObjectDoesNotExist))):
+        error = error.__context__
+    around = (claim.handled_by_caller, getattr(claim, "handled_before_phase", None))
+    return error is not None and all(error is not each for each in around)
+
+
+def _find_deferred_tasks() -> list[DeferredTasks]:
+    found = (deferred_work.get(claim.transactions) for claim in _find_claims())
+    return [tasks for tasks in found if isinstance(tasks, DeferredTasks)]
+
+
+@dataclass(eq=False)
+class DeferredTask(TaskHook):
+    """A message, and the hook of ``on_commit`` that sends it. Django drops it with a savepoint that is rolled back."""
+
+    call: DeferredCall
+    is_alert: bool
+    row_id: UUID = field(default_factory=uuid4)
+    """Not the id of the task, which need be neither a UUID nor unique."""
+    is_stored: bool = False
+    has_left: bool = False
+    """Whether it is sent, or is now up to the outbox."""
+    _looks: list[float] = field(default_factory=list)
+
+    def _send(self) -> None:
+        if self.has_left:
+            return
+        hit_failpoint("before_hooks")
+        self.has_left = True
+        if self.is_stored or self._store_alone():
+            send_after_commit(self.dispatcher, self.row_id, self.call)
+
+    def build_row(self, kind: str = DEFERRED) -> StagedTask:
+        self.is_stored = True
+        message = encode_deferred_message(self.call.packed, self.row_id)
+        return StagedTask(id=self.row_id, kind=kind, name=self.call.name, message=message)
+
+    def _store_alone(self) -> bool:
+        """Commit the row of a task whose transaction has not. Without a database, send the task without a row."""
+        alias = self.dispatcher.alias
+        try:
+            repeat_if_broken(connections[alias], lambda: staged_tasks.add(alias, [self.build_row()]))
+        except IntegrityError:
+            pass  # Only the answer to the first attempt was lost.
+        except DatabaseFailure as failure:
+            if error := send_unstored(self.call.read()):
+                logger.error(  # noqa: TRY400 - a traceback would show the arguments of the task
+                    "The task %s could be neither stored (%s) nor sent (%s).",
+                    *(self.call.name, error_class(failure), error_class(error)),
+                )
+            return False
+        return True
+
+    def note_look(self) -> bool:
+        """Note that the state of the task was read. Return whether somebody is polling."""
+        self._looks.append(monotonic())
+        return len(self._looks) >= _POLLING_LOOKS and self._looks[-1] - self._looks[0] >= _POLLING_SECONDS
+
+    def send_now(self) -> None:
+        """:raises Exception: the broker has not confirmed the message. If it surely lacks it, it stays deferred."""
+        if self.is_stored:
+            if not connections[self.dispatcher.alias].in_atomic_block:  # An earlier hook of on_commit is waiting.
+                self.run()
+            return
+        error = send_unstored(self.call.read())
+        self.has_left = error is None or isinstance(error, MayBeSent)
+        if self.has_left:
+            note_effect()
+        if error is not None:
+            text = f"The task {self.call.name} could not be sent: {describe_failure(error)}"
+            raise self.call.error_class(text) from error
+
+
+class DeferredTasks:
+    """The messages that wait for one COMMIT.
+
+    Their rows are written just before it, because the call may come from an event loop, or in a broken transaction.
+    """
+
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
+        self._connection = claim.connection
+        self._alias = claim.store.alias
+        self._tasks: list[DeferredTask] = []
+        self._dispatcher = find_dispatcher(claim.connection)
+        self._handled_at_commit: BaseException | None = None
+        """The exception that was already being handled before the COMMIT, and so is no failure of the COMMIT."""
+
+    def add(self, call: DeferredCall, *, is_alert: bool) -> None:
+        task = DeferredTask(self._dispatcher, call, is_alert)
+        self._tasks.append(task)
+        task.register(self._connection)
+
+    def find(self, task_ids: set[str]) -> list[DeferredTask]:
+        """Return the messages without which these tasks would never run."""
+        return [task for task in self._tasks if not task.has_left and not task_ids.isdisjoint(task.call.task_ids)]
+
+    def send_early(self, awaited: list[DeferredTask]) -> None:
+        """Send these messages, and those of the same tasks and groups, so that they run side by side."""
+        if not awaited:
+            return
+        related = {name for task in awaited for name in task.call.related}
+        waiting = self._find_waiting()
+        for task in self._tasks:
+            is_needed = task in awaited or (task in waiting and not related.isdisjoint(task.call.related))
+            if is_needed and not task.has_left:
+                task.send_now()
+
+    def drop(self, hooks: list[object]) -> None:
+        """Let the messages among these hooks of ``on_commit`` end with a rollback, wherever they were sent."""
+        self._tasks = [task for task in self._tasks if task not in hooks]
+
+    def store(self) -> None:
+        """Write the rows into the transaction that is about to commit."""
+        if db.cannot_commit(self._connection):
+            return
+        self._handled_at_commit = sys.exc_info()[1]
+        for task in self._find_dropped_alerts():
+            task.register(self._connection)
+        waiting = self._find_waiting()
+        unstored = [task for task in self._tasks if task in waiting and not (task.has_left or task.is_stored)]
+        try:
+            staged_tasks.add(self._alias, (task.build_row() for task in unstored))
+        except DatabaseFailure as error:
+            logger.error(  # noqa: TRY400 - a traceback would show the arguments of the tasks
+                "%s: its tasks could not be stored: %s. If the database is healthy, grant the rights on "
+                "idempotency_staged_task.",
+                *(self._claim.row.id, error_class(error)),
+            )
+            if not isinstance(self._claim, TransactionalClaim):
+                raise  # The phase fails, as after any other write.
+            self._claim.release()
+            raise StoreUnavailable(error_class(error)) from None
+
+    def settle(self, *, is_commit_in_doubt: bool = False) -> None:
+        """Send the alerts that a rollback has dropped. Call this when the transaction has ended, in whatever way."""
+        deferred_work.pop(self._claim.transactions, None)
+        error = sys.exc_info()[1]
+        if error is not None and error is not self._handled_at_commit:
+            is_commit_in_doubt |= isinstance(error, OutcomeUnknown) or not isinstance(error, Exception)
+        alerts, self._tasks = self._find_dropped_alerts(), []
+        for task in alerts:
+            try:
+                if task.is_stored and is_commit_in_doubt:
+                    self._list_as_doubtful(task)
+                else:
+                    self._send_alert(task)
+            except Exception as failure:  # noqa: BLE001 - it must not replace the response, or the error of the view
+                logger.error("The task %s may be lost: %s", task.call.name, error_class(failure))  # noqa: TRY400
+
+    def _send_alert(self, task: DeferredTask) -> None:
+        task.is_stored = False  # Its row is rolled back.
+        connection = connections[self._alias]
+        if not connection.in_atomic_block:
+            task.run()
+            return
+        # The transaction of the caller is still open, and the exception may roll it back too.
+        error = send_unstored(task.call.read())
+        if isinstance(error, MayBeSent):
+            raise error
+        if error is not None:
+            staged_tasks.add(self._alias, [task.build_row()])
+            task.register(connection)
+
+    def _list_as_doubtful(self, task: DeferredTask) -> None:
+        """If the COMMIT has succeeded, a sweeper may have sent the task already."""
+        if not StagedTask.objects.using(self._alias).filter(pk=task.row_id).exists():
+            staged_tasks.add(self._alias, [task.build_row(TAKEN)])
+
+    def _find_waiting(self) -> set[DeferredTask]:
+        return {hook for _, hook, _ in db.hooks_of(self._connection) if isinstance(hook, DeferredTask)}
+
+    def _find_dropped_alerts(self) -> list[DeferredTask]:
+        """Return the unsent alerts that are no longer among the hooks of ``on_commit``."""
+        waiting = self._find_waiting()
+        return [task for task in self._tasks if task.is_alert and not task.has_left and task not in waiting]

@@ -1,0 +1,114 @@
+"""What the tasks of one COMMIT, or of one batch of a sweep, share while they are sent.
+
+The rows of confirmed tasks are changed together, which saves a round trip for each. If the process dies first, a
+sweeper sends the staged ones again. Of the deferred ones, only the latest is ever waiting: the statement that marks the
+next one as taken deletes it.
+
+A crash in a request leaves at most one deferred message in doubt, or repeats at most one staged plain task. A crash of
+a sweep can repeat a whole batch of staged tasks.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+from django.db import connections
+
+from ..core.contexts import contextmanager
+from ..core.errors import OutcomeUnknown
+from ..failpoints import hit_failpoint
+from ..models import StagedTask
+from ..storage.standbys import require_replicated
+from ..transactions.errors import error_class
+from . import sent_tasks, staged_tasks
+from .errors import BrokerUnreachable, describe_failure
+from .queues.base import TAKEN, Resending
+from .threads import is_hanging
+
+logger = logging.getLogger("django_idempotency")
+
+BATCH_SECONDS = 10.0
+
+_PATIENCE_SECONDS = 1.0
+"""How long a response waits for a broker that has confirmed none of its tasks yet."""
+
+
+class Dispatcher:
+    """:param has_client: a response may be waiting for the tasks."""
+
+    def __init__(self, alias: str, *, has_client: bool) -> None:
+        self.alias = alias
+        self._has_client = has_client
+        self._is_replicated: bool | None = None
+        self._has_answered: dict[object, bool] = {}  # For each broker. False if it is unreachable.
+        self._done: list[StagedTask] = []
+        self._expected: dict[StagedTask, Resending] = {}
+
+    def is_replicated(self) -> bool:
+        """Return ``False`` if a failover could still lose the rows. The first call waits for the standby."""
+        if self._is_replicated is None:
+            try:
+                require_replicated(connections[self.alias])
+            except OutcomeUnknown:
+                self._is_replicated = False
+            else:
+                self._is_replicated = True
+        return self._is_replicated
+
+    # The brokers.
+
+    def may_try(self, broker: object) -> bool:
+        """If each request waited for a broker at which an attempt still hangs, they would take all workers."""
+        return self._has_answered.get(broker, not (self._has_client and is_hanging(broker)))
+
+    def has_answered(self, broker: object) -> bool:
+        return self._has_answered.get(broker, False)
+
+    def patience(self, broker: object) -> float:
+        return _PATIENCE_SECONDS if self._has_client and not self.has_answered(broker) else BATCH_SECONDS
+
+    def note(self, broker: object, error: Exception | None) -> None:
+        if error is None or isinstance(error, BrokerUnreachable):
+            self._has_answered[broker] = error is None
+        else:
+            self._has_answered.pop(broker, None)
+
+    # The rows.
+
+    def take(self, deferred: StagedTask) -> bool:
+        """Mark a deferred task as taken. Return ``False`` if another sender was faster."""
+        is_taken = staged_tasks.change_kind(self.alias, deferred, deferred.kind, TAKEN, deleting=self._done)
+        self._done = []
+        return is_taken
+
+    def confirm(self, row: StagedTask, resending: Resending | None = None) -> None:
+        hit_failpoint("after_sent")
+        if resending:
+            self._expected[row] = resending
+        else:
+            self._done.append(row)
+        if len(self._done) + len(self._expected) >= staged_tasks.BATCH:
+            self.record()
+
+    def record(self) -> None:
+        """Delete the confirmed rows. With ``resend_after``, a row waits for its worker instead."""
+        done, expected, self._done, self._expected = self._done, self._expected, [], {}
+        staged_tasks.delete(self.alias, done)
+        sent_tasks.expect_first_messages(self.alias, expected)
+
+
+def keep(alias: str, row: StagedTask, error: Exception) -> None:
+    """Leave a task to a later sweep. By then, its broker may be back, or a deployment may have brought its secret."""
+    reason = describe_failure(error)
+    logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
+    staged_tasks.postpone(alias, row, reason)
+
+
+@contextmanager
+def leaving_to_sweep(row: StagedTask) -> Iterator[None]:
+    """The effect of the task is committed, so no error may reach the code that has committed."""
+    try:
+        yield
+    except Exception as failure:  # noqa: BLE001 - logged
+        logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
