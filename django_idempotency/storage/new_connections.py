@@ -159,6 +159,10 @@ class NewConnectionStore(PostgresStore):
             return False
         return 0 < self._claims.get(pgconn, 0) <= PLAIN_CLAIMS
 
+    def _needs_block(self, connection: Any) -> bool:
+        """The plain statements need one for their savepoint."""
+        return not _is_persistent(connection) or super()._needs_block(connection)
+
     def _claim(self, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         # In autocommit, the claim is that of an operation, whose steps need the functions in any case.

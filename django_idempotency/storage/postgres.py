@@ -166,7 +166,7 @@ class PostgresStore:
         # In autocommit, the statement is a transaction of its own. In most projects that is READ COMMITTED.
         connection = connections[self.alias]
         if claim.mode is IdempotencyMode.AT_MOST_ONCE and not connection.in_atomic_block:
-            return self._claim_in_read_committed(claim)  # Nobody may see it without its stale_after.
+            return self._claim_at_most_once(claim)
         answer = self.claim(claim)
         if connection.connection.isolation_level is None:
             # OPTIONS sets no isolation level, so transactions use the same one as this statement. That saves a query.
@@ -174,6 +174,25 @@ class PostgresStore:
         if answer.verdict is not Verdict.WRONG_ISOLATION or connection.in_atomic_block:
             return answer
         return self._claim_in_read_committed(claim)
+
+    def _claim_at_most_once(self, claim: ClaimRow) -> ClaimAnswer:
+        """Make and complete the claim in one transaction, because nobody may see it without its ``stale_after``."""
+        if not self.can_claim_and_begin():
+            return self._claim_in_read_committed(claim)
+        connection = connections[self.alias]
+        if self._needs_block(connection):
+            with transaction.atomic(using=self.alias):
+                answer = self._claim(claim, Extras(silence=None, commits=True))
+        else:
+            answer = self.claim(claim)  # In autocommit, the statements of one message are one transaction.
+        if answer.verdict is not Verdict.WRONG_ISOLATION:
+            return answer
+        _reads_committed[connection.connection] = False
+        return self._claim_in_read_committed(claim)
+
+    def _needs_block(self, connection: Any) -> bool:
+        """The isolation level in OPTIONS applies only within a block."""
+        return connection.connection.isolation_level is not None
 
     def _claim_in_read_committed(self, claim: ClaimRow) -> ClaimAnswer:
         with transaction.atomic(using=self.alias), connections[self.alias].cursor() as cursor:
