@@ -14,6 +14,7 @@ from django.db.migrations.loader import MigrationLoader
 from ..check_ids import build_message, short_id
 from ..conf import current
 from ..core.policy import ResolvedPolicy
+from ..core.states import IdempotencyMode
 from ..core.wording import advise_to_migrate, in_words, spell_duration
 from ..http.special_cases.forms import polls_on_double_click
 from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
@@ -30,7 +31,7 @@ from .grouping import name_some
 from .health import check_health
 from .layouts import check_citus, report_other_layout
 from .occasions import Occasion, find_occasion, is_migrating
-from .policies import Policies, alias_of, check_isolation
+from .policies import Policies, alias_of, are_all_at_most_once, check_isolation
 
 _APP = "django_idempotency"
 
@@ -104,7 +105,7 @@ def _check_migrated(
 ) -> Iterator[CheckMessage]:
     if connection.vendor == "mysql":
         write_nothing(connection)  # This raises if the server is read-only, the table is locked, or a right is missing.
-        yield from _check_engines(connection)
+        yield from _check_engines(connection, policies)
     if connection.vendor == "postgresql":
         faults = list(_check_table(connection, policies))
         yield from faults
@@ -180,7 +181,7 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
             f"As a superuser, in this database: GRANT EXECUTE ON FUNCTION {server.denied_for_standby} TO that role.",
         )
     yield from check_isolation("E034", alias, server.isolation, policies)
-    lock_waits = [policy.max_wait for policy in _select_policies(alias, policies) if not polls_on_double_click(policy)]
+    lock_waits = [policy.max_wait for policy in _select_policies(alias, policies) if _waits_for_lock(policy)]
     longest = max(lock_waits, default=timedelta(0))
     if timedelta(0) < server.statement_timeout <= longest:
         yield build_message(
@@ -189,6 +190,11 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
             f"that after {spell_duration(server.statement_timeout)}, so it gets 503 store-unavailable, not 409.",
             "Keep max_wait below the statement_timeout of the role, the database and OPTIONS.",
         )
+
+
+def _waits_for_lock(policy: ResolvedPolicy) -> bool:
+    """Return whether a duplicate waits in one statement. Otherwise it polls."""
+    return policy.mode is not IdempotencyMode.AT_MOST_ONCE and not polls_on_double_click(policy)
 
 
 def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
@@ -226,8 +232,10 @@ def _check_publications(connection: BaseDatabaseWrapper) -> Iterator[CheckMessag
         )
 
 
-def _check_engines(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+def _check_engines(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     tables = find_tables_without_transactions(connection)
+    if are_all_at_most_once(_select_policies(connection.alias, policies)):  # No write of a view is rolled back.
+        tables = [table for table in tables if table.startswith("idempotency_")]
     if tables:
         yield build_message(
             "W085",

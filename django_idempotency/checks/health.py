@@ -142,7 +142,7 @@ def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[Chec
         claims = number_of(number, "claim")
         message = f"{claims} on {alias!r} should have been swept, the first one {in_words(longest)} ago."
         yield build_message("W050", message, hint)
-    # Only operations need a sweeper: the next request under a key takes over any other claim.
+    # Only operations need a sweeper: a retry takes over any other claim, or prune deletes it if it is interrupted.
     elif is_counted and not is_sweeping and load_operations():
         since = "No sweep is known" if ago is None else f"The last sweep was {in_words(ago)} ago"
         yield build_message("W050", f"{since} on {alias!r}, and this project has operations.", hint)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from django.core.checks import CheckMessage
 from django.db import DEFAULT_DB_ALIAS, router
@@ -42,6 +42,11 @@ def alias_of(policy: ResolvedPolicy) -> str | None:
     # Django fall back to "default". If "default" holds no keys, that is no real answer either.
     is_left_open = router.routers and alias == DEFAULT_DB_ALIAS and alias not in current().DATABASES
     return None if is_left_open else alias
+
+
+def are_all_at_most_once(policies: Iterable[ResolvedPolicy]) -> bool:
+    """Return whether there are such views, and no others. None of them commits its writes together with its key."""
+    return {policy.mode for policy in policies} == {IdempotencyMode.AT_MOST_ONCE}
 
 
 def check_isolation(id: str, alias: str, level: str, policies: Policies) -> Iterator[CheckMessage]:

@@ -23,10 +23,10 @@ from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
-from ..urls.discovery.protections import drf_inspection
+from ..urls.discovery.protections import drf_inspection, protections_of
 from ..urls.discovery.views import views_in_use
 from .grouping import name_some
-from .policies import Policies, alias_of, check_isolation
+from .policies import Policies, alias_of, are_all_at_most_once, check_isolation, resolve_policies
 
 
 def check_observe_only() -> Iterator[CheckMessage]:
@@ -128,13 +128,17 @@ def check_routing() -> Iterator[CheckMessage]:
     if any(follows_key(model) for model in others):
         return
     written = {written_to(model) for model in others}
-    if written and written.isdisjoint({alias, None}):
+    if written and written.isdisjoint({alias, None}) and not _has_only_at_most_once_views():
         yield build_message(
             "E006",
             f"Keys go to {alias!r}, where no other model is written, so no effect commits together with its key.",
             "Let db_for_write of the router send IdempotencyKey where your models go, or name that database in "
             "IDEMPOTENCY['USING']. IDEMPOTENCY['DATABASES'] must list it.",
         )
+
+
+def _has_only_at_most_once_views() -> bool:
+    return are_all_at_most_once(policy for _, policy in resolve_policies(protections_of(views_in_use())))
 
 
 def check_key_routers() -> Iterator[CheckMessage]:
@@ -172,6 +176,8 @@ def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type
             return  # An admin that names its database may also save there by itself, without a router.
         elif of_keys is None or of_rows is None:
             return  # Only a request can tell whether the databases differ.
+        elif are_all_at_most_once([current().resolve(policy)]):
+            return  # They commit separately in any database.
         else:
             harm = "commit them separately"
         yield build_message(
@@ -235,8 +241,8 @@ def check_atomic_requests() -> Iterator[CheckMessage]:
             "W014",
             f"ATOMIC_REQUESTS is on for several servers ({', '.join(wrapped)}). Each request opens a transaction on "
             "all of them, so it fails if one of them is down.",
-            "Leave it on for one server at most. A protected view opens the transaction where its key is, and others "
-            "can use transaction.atomic(using=...).",
+            "Leave it on for one server at most. A view in ATOMIC or LEASED mode opens the transaction where its key "
+            "is, and others can use transaction.atomic(using=...).",
         )
 
 

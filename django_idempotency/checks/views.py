@@ -54,7 +54,7 @@ def check_outer_transactions(views: Iterable[ViewInUse]) -> Iterator[CheckMessag
     for view in filter(_may_be_protected, views):
         for name, aliases in _find_outer_transactions(view).items():
             if aliases & _databases_of_keys(view):
-                why = "atomic() is around a view that must open its own transaction, so each request with a key fails."
+                why = "atomic() is around a view that must commit its key itself, so each request with a key fails."
                 yield build_message("E022", why, _MOVE_ATOMIC, name)
             else:
                 why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
@@ -129,7 +129,8 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     alias = alias_of(policy)
     if alias:
         yield from check_listed(alias, "Its keys", protection.view)
-        yield from _check_models(protection, alias)
+        if policy.mode is not IdempotencyMode.AT_MOST_ONCE:  # There, no write commits together with the key.
+            yield from _check_models(protection, alias)
     protected_methods = {method for _, method in protection.endpoints}
     # For example, the decorator is on a handler for PUT, and its policy protects only POST.
     if protection.meant_for and protection.meant_for.isdisjoint(protected_methods):
@@ -154,10 +155,12 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
         )
     released = policy.outcomes.released_successes
     if released and policy.mode is not IdempotencyMode.PHASED:  # There, a release rolls nothing back.
+        harm = "the writes of the view are rolled back"
+        if policy.mode is IdempotencyMode.AT_MOST_ONCE:
+            harm = "a retry repeats the view's calls to other systems, unless the view has written to a database"
         yield build_message(
             "W029",
-            f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and the writes of "
-            "the view are rolled back.",
+            f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and {harm}.",
             "Remove successes from by_status of its OutcomeRules. If nothing was done yet, return an error such as 409 "
             "or 503.",
             protection.view,

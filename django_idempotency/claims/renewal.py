@@ -171,7 +171,8 @@ class _Renewer:
             if len(possible) < len(renewals):
                 logger.warning(
                     "Leases on %r are not renewed: its transactions are not READ COMMITTED. "
-                    "A view that is slower than its lease may run twice, and keep one effect.",
+                    "A view that is slower than its lease may run twice, and keep one effect. In AT_MOST_ONCE mode it "
+                    "runs once, and a retry gets the problem interrupted until the view has answered.",
                     alias,
                 )
         for renewal in renewals:

@@ -46,6 +46,8 @@ class RetrySafety:
     ) -> Report:
         """Send one request in all the ways in which it can arrive more than once.
 
+        A view in AT_MOST_ONCE mode is also made to crash. Its retry must get the problem ``interrupted``, and not run.
+
         :param data: the body: an object that is sent as JSON, or text or bytes that are sent as they are.
         :param effects: a callable that returns a number that one request increases by one, such as
             ``Order.objects.count``.
@@ -90,6 +92,7 @@ class RetrySafety:
             trial.try_other_body(data, other_data, format)
             trial.try_other_callers(user, stranger, other_headers)
             trial.try_voids()
+            trial.try_crashes()
 
         not_tried = trial.report.not_tried
         if headers and other_headers is None:

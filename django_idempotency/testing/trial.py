@@ -14,6 +14,7 @@ from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
+from unittest.mock import patch
 from uuid import UUID, uuid4
 
 from django.core import mail
@@ -21,11 +22,17 @@ from django.db.models import F
 from rest_framework.test import APIClient
 
 from .. import failpoints
+from ..claims.at_most_once import AtMostOnceClaim
 from ..conf import current
 from ..core.contexts import contextmanager
+from ..core.errors import Interrupted
+from ..core.states import IdempotencyMode
 from ..http.responses import REPLAYED
+from ..internals.django.querysets import delete_without_signals
+from ..models import IdempotencyKey
 from ..signals import counted
 from ..storage.ages import claims_in_flight
+from ..storage.dialects import Now
 from .lost_answers import LostAnswers
 from .lost_commits import losing_commits
 from .operations import usable_databases
@@ -68,6 +75,8 @@ class Trial:
         self.calls = LostAnswers(self.effects, self._count_outside)
         self.obstacles: list[str] = []
         """What could not be tried, although the arguments ask for it."""
+        self.at_most_once: AtMostOnceClaim | None = None
+        """A claim of the request, if its view has that mode. Only a request can tell, as a hook may choose it."""
 
     def try_from_scratch(self, sent: Callable[[], Sequence[object]]) -> None:
         """Run the request twice on databases that forget it, and compare what it sends."""
@@ -91,15 +100,20 @@ class Trial:
     def try_attempts(self, at_once: int) -> None:
         """Send the request until there is a response: first it fails, then it arrives several times, then again."""
         __tracebackhide__ = True
-        if self.kill:
-            self._kill_workers()
-        outside_counts = [self._count_outside()]
-        # Two runs of the view in this process show whether it repeats a mail or a call. Normally, the second is the
-        # one that succeeds. With kill, a worker makes that run and its mails are not seen here, so two runs must fail.
-        failures = 2 if self.kill else 1
-        for _ in range(failures):
-            self._fail_before_commit()
-            outside_counts.append(self._count_outside())
+        noted = len(self.report.tried)
+        with self._stopping_at_most_once():
+            if self.kill:
+                self._kill_workers()
+            outside_counts = [self._count_outside()]
+            # Two runs of the view in this process show whether it repeats a mail or a call. Normally, the second is
+            # the one that succeeds. With kill, a worker makes that run and its mails are not seen here, so two runs
+            # must fail.
+            failures = 2 if self.kill else 1
+            for _ in range(failures):
+                self._fail_before_commit()
+                outside_counts.append(self._count_outside())
+        if self.at_most_once:
+            del self.report.tried[noted:]  # These attempts have not reached the view.
         for name, why in self.calls.doubts.items():
             self.obstacles.append(f"a lost answer to the call {name!r}: {why}")
         responses = self._send_at_once(at_once)
@@ -125,6 +139,61 @@ class Trial:
                 "Do it in transaction.on_commit, or in an operation, which records its calls. A Celery task needs "
                 "neither: count its messages at the broker, since a mock of delay() does not wait for the commit.",
             )
+
+    @contextmanager
+    def _stopping_at_most_once(self) -> Iterator[None]:
+        """Stop a claim of that mode before its view, which releases the key. After a crash, no retry could succeed."""
+
+        def stop(claim: AtMostOnceClaim) -> NoReturn:
+            self.at_most_once = claim
+            raise failpoints.FailpointReached("after_claim")
+
+        with patch.object(AtMostOnceClaim, "begin", stop):
+            yield
+
+    def try_crashes(self) -> None:
+        """Crash a view in AT_MOST_ONCE mode. This comes last, because what it has done stays."""
+        __tracebackhide__ = True
+        claim = self.at_most_once
+        if claim is None:
+            return
+        crashes = ["after_effect:raise", *(["after_claim:kill", "after_effect:kill"] if self.kill else [])]
+        for crash in crashes:
+            # Not a new key, because the view may read its key from the body.
+            delete_without_signals(IdempotencyKey.objects.using(claim.store.alias).filter(pk=claim.row.id))
+            self.effects_before = self.effects()
+            response = self._crash(crash)
+            if response is not None and response.status_code < 500:
+                self.obstacles.append(f"a crash after the view: a second request got {response.status_code} before it")
+                return
+            _let_leases_expire()
+            before = self.effects(), self._count_outside()
+            retry = self._send()
+            self._note("its retry", [retry])
+            if (self.effects(), self._count_outside()) != before:
+                self._fail("After a crash, the retry has an effect, sends mails or calls another system.", _KEEP_KEY)
+            if retry.status_code != Interrupted.status or "Retry-After" in retry or not self._is_kept(claim):
+                fault = f"After a crash, the retry did not get the problem interrupted: {_explain(retry)}"
+                self._fail(fault, _KEEP_KEY)
+
+    def _crash(self, crash: str) -> Any:
+        point, _, action = crash.partition(":")
+        if action == "kill":
+            (response,) = send_in_workers(self._send, 1, crash)
+            self._note(f"the request as a new one, to a worker that is killed at {point}", [response])
+            return response
+        failpoints.arm(crash)
+        try:
+            response = self._send()
+        finally:
+            failpoints.arm("")
+        self._note("the request as a new one, which crashes after its view", [response])
+        return response
+
+    @staticmethod
+    def _is_kept(claim: AtMostOnceClaim) -> bool:
+        record = claim.store.find(claim.row.id)
+        return record is not None and record.is_interrupted
 
     def try_voids(self) -> None:
         __tracebackhide__ = True
@@ -253,7 +322,8 @@ class Trial:
     def _send_at_once(self, count: int) -> list[Any]:
         if self.kill:
             survivors = send_in_workers(self._send, count, "after_commit:kill")
-            self._note(f"the same request, to {count} workers at once, each killed if it commits", survivors)
+            when = "once its response is recorded" if self.at_most_once else "if it commits"
+            self._note(f"the same request, to {count} workers at once, each killed {when}", survivors)
             return [each for each in survivors if each is not None]
         if count <= 1:
             self.report.not_tried.append("equal requests at once: at_once is 1")
@@ -272,21 +342,16 @@ class Trial:
         effects = self.effects() - self.effects_before
         last = responses[-1]
         advice = _SEPARATE if any(REPLAYED in each for each in responses) else _PROTECT
+        if self.at_most_once:
+            advice = _COUNT_ONE
         if effects > 1:
             self._fail(f"One request has {effects} effects.", advice)
         if 400 <= last.status_code < 500 and REPLAYED in last:
             # A recorded refusal, such as a decline, is no fault. But it does not show what a success would do.
-            advice = _SUCCEED + _CLEAN_UP if self.kill else _SUCCEED
+            advice = _SUCCEED + _CLEAN_UP if self.kill and not self.at_most_once else _SUCCEED
             self._fail(f"It refuses the request, and replays that: {_explain(last)}", advice, "could not be checked")
         if last.status_code >= 400:
-            if effects:
-                advice = _PROTECT
-            elif self.kill:
-                advice = _CORRECT + _CLEAN_UP
-            else:
-                advice = _CORRECT
-            cause = repr(self.calls.error) if self.calls.error else _explain(last)
-            self._fail(f"No retry succeeds: {cause}", advice)
+            self._fail_without_success(responses, effects)
         if effects < 1:
             self._fail("The request succeeds, and effects() is as before.", _COUNT)
         bodies = {each.getvalue() for each in responses if each.status_code < 400}
@@ -295,6 +360,22 @@ class Trial:
         if REPLAYED not in last:
             # Its first attempt could not be made to fail, so the requests at once were no race for a new key.
             self._fail("The retry did not get a recorded response, so requests at once may run twice.", _PROTECT)
+
+    def _fail_without_success(self, responses: Sequence[Any], effects: int) -> NoReturn:
+        __tracebackhide__ = True
+        last = responses[-1]
+        if self.at_most_once:
+            # The retries only say that it was interrupted, and not why.
+            failed = next((each for each in responses if getattr(each, "exc_info", None)), last)
+            self._fail(f"The request does not succeed: {_explain(failed)}", _READ_LOG, "could not be checked")
+        if effects:
+            advice = _PROTECT
+        elif self.kill:
+            advice = _CORRECT + _CLEAN_UP
+        else:
+            advice = _CORRECT
+        cause = repr(self.calls.error) if self.calls.error else _explain(last)
+        self._fail(f"No retry succeeds: {cause}", advice)
 
     def _note(self, what: str, responses: Sequence[Any]) -> None:
         came_back = ", ".join(map(_summarize, responses))
@@ -341,6 +422,15 @@ _CORRECT = (
     "Send a request that the endpoint accepts. If the status is 500, read the log. A view that catches a database "
     "error needs an atomic() block around the statement."
 )
+_COUNT_ONE = (
+    "Let effects() count what one request creates once. Create it in the handler, because decorators above the "
+    "protection run each time."
+)
+_KEEP_KEY = (
+    "Let no rule of the policy release the key after an exception, and let no middleware change the problem's status. "
+    "Decorators above the protection run each time."
+)
+_READ_LOG = "Send a request that the endpoint accepts. If the status is 500, read the log."
 _SUCCEED = "Send a request that succeeds."
 _CLEAN_UP = (
     " If the check succeeds without kill=True, a killed worker leaves something behind: it runs no except and no "
@@ -382,7 +472,10 @@ def _collect_lookups() -> Iterator[list[UUID]]:
 def _let_leases_expire() -> None:
     """Let the next attempt take over an operation that has begun, without waiting for its lease."""
     for alias in usable_databases():
-        claims_in_flight(alias).update(lease_expires_at=F("lease_expires_at") - timedelta(days=1))
+        claims, mode = claims_in_flight(alias), IdempotencyMode.AT_MOST_ONCE.value
+        claims.exclude(mode=mode).update(lease_expires_at=F("lease_expires_at") - timedelta(days=1))
+        # The retention of these begins when their lease ends, and must not pass too.
+        claims.filter(mode=mode, lease_expires_at__gt=Now()).update(lease_expires_at=Now())
 
 
 def _summarize(response: Any) -> str:

@@ -56,8 +56,13 @@ class Attempt:
         return bool(self.outcomes & _CLAIMED)
 
     @property
+    def is_interrupted(self) -> bool:
+        """Whether it has failed in AT_MOST_ONCE mode. An exception handler may have sent that with any status."""
+        return RequestOutcome.INTERRUPTED in self.outcomes
+
+    @property
     def has_failed(self) -> bool:
-        return self.error is not None or self.response.status_code >= 500
+        return self.error is not None or self.response.status_code >= 500 or self.is_interrupted
 
     @property
     def has_failed_by_key(self) -> bool:
@@ -65,7 +70,8 @@ class Attempt:
 
         Sending the request again without a key would be surer, but the test's mocks would count that request.
         """
-        has_sign = bool(self.cause) or self.minds_transaction or RequestOutcome.UNAVAILABLE in self.outcomes
+        minds_ours = self.minds_transaction and not self.is_interrupted  # That mode opens no transaction.
+        has_sign = bool(self.cause) or minds_ours or RequestOutcome.UNAVAILABLE in self.outcomes
         return self.has_failed and has_sign
 
     @property

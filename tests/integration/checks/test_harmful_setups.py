@@ -7,9 +7,10 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from django_idempotency.checks.registered import check_databases, check_settings
+from django_idempotency.http import idempotent_view
 from tests.acceptance.scenarios.transaction_helpers import postgres_only
 
-from .helpers import ids
+from .helpers import by_header, ids, plain_view
 
 pytestmark = pytest.mark.wide
 
@@ -38,11 +39,13 @@ def test_a_publication_that_names_no_partition_is_not_reported(db, tables):
 
 
 @pytest.mark.mariadb
-def test_a_myisam_table_is_reported(transactional_db):
+def test_a_myisam_table_is_reported(transactional_db, of_views):
     assert "W085" not in ids(check_databases(["default"]))
     execute("ALTER TABLE django_session ENGINE=MyISAM")
     try:
         assert "W085" in ids(check_databases(["default"]))
+        of_views(idempotent_view(scope=by_header, mode="at_most_once")(plain_view))
+        assert "W085" not in ids(check_databases(["default"]))
     finally:
         execute("ALTER TABLE django_session ENGINE=InnoDB")
 

@@ -125,6 +125,18 @@ def test_requests_that_fail_for_one_cause_are_listed_with_it_once(run):
     assert "Endpoints: 3 failed." in listing
 
 
+def test_a_rehearsal_blames_no_transaction_in_at_most_once_mode(run):
+    listing = run("-m", "django", "test", "rehearsed.at_most_once")
+    assert dict(re.findall(r"at_most_once\.(\w+):POST\n    (.*)\n", listing)) == {
+        "early": "replayed",
+        "durable": "replayed",
+        "caught": "replayed",
+        "misusing": "not tried: no request succeeded",
+        "Hiding": "not tried: no request succeeded",
+    }
+    assert "Endpoints: 3 replayed, 2 not tried." in listing
+
+
 def test_ordinary_tests_of_healthy_views_pass_a_rehearsal_without_an_alarm(run):
     listing = run("-m", "django", "test", "rehearsed.ordinary")
     assert "Endpoints: 8 replayed, 1 not tried, 1 warned." in listing

@@ -171,7 +171,11 @@ ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "dura
 ACTIONS += ["pin", "raised", "rolled_back", "early", "timely", "unique", "caught", "shipping", "outage"]
 api = [path(action, Orders.as_view({"post": action, "delete": "destroy"})) for action in ACTIONS]
 urlpatterns = [
-    path("", protect(include([*api, path("contact", contact)]))),
-    *protect([path("logout", LogoutView.as_view(next_page="/")), path("excluded", excluded)], exclude=[excluded]),
+    path("", protect(include([*api, path("contact", contact)]), mode="atomic")),
+    *protect(
+        [path("logout", LogoutView.as_view(next_page="/")), path("excluded", excluded)],
+        mode="atomic",
+        exclude=[excluded],
+    ),
     *(path(view.__name__, view) for view in (echo, form, unprotected, visit, kept_pin, kept_outage, remove, webhook)),
 ]
