@@ -23,13 +23,17 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.failpoints import arm
 from django_idempotency.http import idempotent_view
+from django_idempotency.operations import operation
 from django_idempotency.storage.retention import coverage
+from tests.support.databases import claim_paths
 from tests.support.databases.wire import Wire
 from tests.support.sites.modes import TRANSACTIONAL
 
 EFFECT = "auth_group"
 CLAIM_AND_BEGIN = ["BEGIN", "claim", "COMMIT", "limit_silence"]
 SEAL_AND_COMMIT = ["SAVEPOINT", "seal", "COMMIT"]
+PLAIN_CLAIM = ["SAVEPOINT", "DELETE FROM idempotency_key_in_flight"]  # Of its statements, only these have words.
+CLAIM_ALONE = {"persistent": ["claim"], "new": ["BEGIN", *PLAIN_CLAIM, "COMMIT"]}
 LOOK = "django_content_type"
 
 
@@ -81,6 +85,17 @@ def through_decorator(mode, **fields):
     return protected
 
 
+@operation("tests.round_trips.one_phase")
+def one_phase(op):
+    return op.finish(lambda: Group.objects.create(name=str(uuid4())).pk, status=201)
+
+
+class Phased(IdempotencyMixin, Plain):
+    @idempotent(mode=IdempotencyMode.PHASED)
+    def post(self, request):
+        return Response({}, status=one_phase().status)
+
+
 @pytest.fixture
 def send(committed_on_server, settings):
     """POST to a view and say what went over the wire meanwhile."""
@@ -97,6 +112,16 @@ def send(committed_on_server, settings):
         return wire.round_trips
 
     return send
+
+
+@pytest.fixture(params=["persistent", "new"])
+def connection_kind(request, send, monkeypatch):
+    """A new connection uses plain statements, once a claim of the process has shown that there is no pooler."""
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", 0 if request.param == "new" else None)
+    send(through_mixin(IdempotencyMode.ATOMIC))
+    connection.close()
+    yield request.param
+    connection.close()
 
 
 @pytest.fixture
@@ -127,6 +152,31 @@ def test_a_fresh_request_in_atomic_mode_claims_in_one_and_seals_in_another(send)
 def test_a_fresh_request_in_leased_mode_claims_in_a_transaction_of_its_own(send):
     for way in WAYS:
         assert send(way(IdempotencyMode.LEASED)) == [CLAIM_AND_BEGIN, [EFFECT], SEAL_AND_COMMIT]
+
+
+@pytest.mark.wide
+@claim_paths.on("automatic")
+def test_at_most_once_mode_claims_in_one_seals_in_another_and_replays_in_one(send, connection_kind):
+    for way in WAYS:
+        view, key = way(IdempotencyMode.AT_MOST_ONCE), str(uuid4())
+        assert send(view, key=key) == [CLAIM_ALONE[connection_kind], [EFFECT], ["seal"]]
+        assert send(view, key=key) == [CLAIM_ALONE[connection_kind]]
+
+
+@pytest.mark.wide
+@claim_paths.on("automatic")
+def test_at_most_once_mode_leaves_the_view_its_pair_of_atomic_requests(send, connection_kind, atomic_requests):
+    view, key = through_mixin(IdempotencyMode.AT_MOST_ONCE), str(uuid4())
+    assert send(view, key=key) == [CLAIM_ALONE[connection_kind], ["BEGIN"], [EFFECT], ["COMMIT"], ["seal"]]
+    assert send(view, key=key) == [CLAIM_ALONE[connection_kind]]
+
+
+@pytest.mark.wide
+@claim_paths.on("automatic")
+def test_phased_mode_stores_its_method_and_path_in_the_round_trip_of_its_claim(send, connection_kind):
+    view, key = Phased.as_view(), str(uuid4())
+    assert send(view, key=key) == [["claim"], ["BEGIN", "limit_silence"], [EFFECT], ["seal"], ["COMMIT"]]
+    assert send(view, key=key) == [["claim"]]
 
 
 @pytest.mark.full
