@@ -96,6 +96,11 @@ def from_format_7(release, folder):
 
 
 @pytest.fixture(scope="module")
+def from_format_8(release, folder):
+    yield from _deploy_beside(release(8), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(scope="module")
 def from_latest_release(release, folder):
     yield from _deploy_beside(release("latest"), folder, [*cases.FUNCTIONS, "typed"])
 

@@ -1,13 +1,16 @@
 """What a dump of the database gives away under the default settings, after a request through each interface."""
 
 import re
+import signal
 from base64 import b64decode
 from hashlib import sha256
+from uuid import uuid4
 
 import pytest
 
 from tests.support.repository.releases import ROOT
 
+from . import cases
 from .workers import running, scratch_database
 
 pytestmark = pytest.mark.wide
@@ -33,6 +36,10 @@ def decode(value):
             yield from decode(b64decode(run[start:] + b"A" * (-len(run[start:]) % 4), altchars=b"-_"))
 
 
+def read_dump(worker):
+    return b"\n".join(each for value in worker.ask("dump") for each in decode(bytes.fromhex(value)))
+
+
 def plant_and_search(code, folder):
     """Return the interfaces whose token is in the dump, the hashes of the PIN in it, and how many messages it has."""
     with scratch_database(folder) as database, running(code, database, folder) as worker:
@@ -40,7 +47,7 @@ def plant_and_search(code, folder):
         worker.ask("add_order")
         planted = worker.ask("plant_secrets", pin=PIN)
         assert planted["statuses"] == STATUSES, worker.log.read_text()
-        dump = b"\n".join(each for value in worker.ask("dump") for each in decode(bytes.fromhex(value)))
+        dump = read_dump(worker)
         messages = worker.ask("count_tasks")
     assert len(planted["tokens"]) == len(STATUSES) + 2, "the function and the task"
     assert planted["hashes"]
@@ -60,6 +67,20 @@ def _planting_urls(monkeypatch):
 
 def test_a_dump_has_no_token_and_no_unkeyed_hash_of_a_pin(folder):
     assert plant_and_search(ROOT, folder) == (set(), [], 1)
+
+
+def test_a_dump_lacks_the_paths_that_unfinished_records_name(folder, monkeypatch):
+    monkeypatch.setenv("SHOP_URLS", "shop.urls")
+    paths = {name: f"/drf/{name}/7/token-in-path/{uuid4()}/" for name in ("was_atomic", "phased")}
+    with scratch_database(folder) as database, running(ROOT, database, folder) as worker:
+        worker.ask("install")
+        for (key, path), step in zip(paths.items(), ("run", "capture"), strict=True):
+            case = cases.request(key, f"{path}?token-in-query")
+            assert worker.ask("post_and_die", step=step, **case) == -signal.SIGKILL
+            assert worker.ask("request_line_of", key=key) == f"POST {path}"
+        dump = read_dump(worker)
+    assert b"drf_was_atomic" in dump, "the scope"
+    assert b"token-in-" not in dump
 
 
 @pytest.mark.full

@@ -12,16 +12,13 @@ from itertools import permutations, product
 import pytest
 from django.db import connection
 
-from django_idempotency.core.errors import StoreUnavailable
-from django_idempotency.core.fingerprint import KEYED_SCHEME
+from django_idempotency.core.fingerprint import KEYED_SCHEMES
 from tests.support.repository.releases import ROOT
 
 from . import cases
 from .workers import running, scratch_database
 
 pytestmark = pytest.mark.wide
-
-UNAVAILABLE = {"refused": StoreUnavailable.slug}
 
 each_sealed = pytest.mark.parametrize("case", cases.SEALED, ids=lambda case: case["key"])
 each_function = pytest.mark.parametrize("name", cases.FUNCTIONS)
@@ -75,7 +72,8 @@ def test_old_records_are_replayed_after_encryption_keys_are_added(upgrade, subte
 
 def test_old_encrypted_records_are_replayed(since_format_3, subtests):
     new = since_format_3.new
-    assert new.ask("list_schemes", keys=[case["key"] for case in cases.ENCRYPTED]) == [KEYED_SCHEME]
+    (scheme,) = new.ask("list_schemes", keys=[case["key"] for case in cases.ENCRYPTED])
+    assert scheme in KEYED_SCHEMES
     with new.encrypting():
         for case in cases.ENCRYPTED:
             with subtests.test(case["key"]):
@@ -148,26 +146,25 @@ def test_a_new_worker_replays_what_an_old_one_stores_after_the_migration(rolling
             assert rolling.new.ask("effects_of", key=later["key"]) == effects
 
 
-def test_an_old_worker_leaves_the_retry_of_a_new_request_to_new_workers(rolling, subtests):
+def test_an_old_worker_replays_what_a_new_one_stores(rolling, subtests):
     for case in cases.SEALED + cases.DELIVERIES:
         with subtests.test(case["key"]):
             new_case = case | {"key": f"new-{case['key']}"}
             answer = rolling.new.ask("post", **new_case)
             effects = rolling.new.ask("effects_of", key=new_case["key"])
             assert (answer["status"], answer["replayed"]) == (rolling.answers[case["key"]]["status"], False)
-            assert rolling.old.ask("post", **new_case)["status"] == 503
-            assert rolling.new.ask("post", **new_case) == replay_of(answer)
+            assert rolling.old.ask("post", **new_case) == replay_of(answer)
             assert rolling.new.ask("effects_of", key=new_case["key"]) == effects
 
 
 @each_function
-def test_of_old_and_new_workers_only_the_first_runs_a_function(pair, rolling, name):
+def test_of_old_and_new_workers_only_the_first_runs_a_function(pair, name):
     first, second, key = pair
     call = {"function": name, "intent": key, "amount": 1}
     result = first.ask("call", **call)
     assert "returned" in result
-    assert second.ask("call", **call) == (result if second is rolling.new else UNAVAILABLE)
-    assert (rolling.new.ask("call", **call), runs(second, key)) == (result, 1)
+    assert second.ask("call", **call) == result
+    assert runs(second, key) == 1
 
 
 def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(since_format_2):
@@ -184,16 +181,14 @@ def test_a_new_worker_resumes_with_old_json_that_looks_like_typed_values(since_f
 
 @on_postgresql
 @pytest.mark.parametrize(("policy", "step"), [("impatient", "run"), ("leased", "run"), ("phased", "authorise")])
-def test_old_and_new_workers_respect_each_others_claims(pair, rolling, policy, step):
+def test_old_and_new_workers_respect_each_others_claims(pair, policy, step):
     first, second, key = pair
     case = cases.request(key, f"/drf/{policy}/")
     assert first.ask("post", pause_in=step, **case) == "paused"
     duplicate = second.ask("post", **case)
     answer = first.ask("go on")
-    # In ATOMIC mode, a duplicate meets only the lock, and no fingerprint that it cannot compare.
-    refusal = 503 if second is rolling.old and policy != "impatient" else 409
-    assert (answer["status"], duplicate["status"]) == (201, refusal)
-    assert rolling.new.ask("post", **case) == replay_of(answer)
+    assert (answer["status"], duplicate["status"]) == (201, 409)
+    assert second.ask("post", **case) == replay_of(answer)
     assert len(second.ask("effects_of", key=key)[step]) == 1
 
 
@@ -207,7 +202,7 @@ def test_old_and_new_workers_that_race_for_a_key_run_it_once(pair, policy):
             worker.send("post", **case)
         won, lost = sorted((worker.receive() for worker in workers), key=lambda it: (it["status"], it["replayed"]))
         assert (won["status"], won["replayed"]) == (201, False)
-        assert lost == replay_of(won) or lost["status"] in (409, 503)
+        assert lost == replay_of(won) or lost["status"] == 409
         assert runs(workers[0], case["key"]) == 1
 
 
@@ -232,7 +227,7 @@ def test_workers_on_both_paths_and_an_old_one_that_race_for_a_key_run_it_once(ro
                 first.send("go on")
             won, *lost = sorted((each[0].receive() for each in order), key=lambda it: (it["status"], it["replayed"]))
             assert (won["status"], won["replayed"]) == (201, False)
-            assert all(each == replay_of(won) or each["status"] in (409, 503) for each in lost)
+            assert all(each == replay_of(won) or each["status"] == 409 for each in lost)
             assert runs(first, case["key"]) == 1
             assert case["key"] not in first.ask("in_flight")
 
@@ -293,7 +288,7 @@ def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("number", [3, 4, 5, 6, "latest"])
+@pytest.mark.parametrize("number", [3, 4, 5, 6, "0.9.0"])
 def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, folder, monkeypatch, number):
     monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     case = cases.request("secret", "/drf/phased/")
@@ -332,12 +327,12 @@ def test_calls_that_format_4_leaves_before_and_after_the_migration_are_answered_
             assert new.ask("in_flight") == []
 
 
-def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
+def test_an_old_worker_finishes_a_new_call_that_was_not_executed(rolling):
     call = {"function": "busy_bank", "intent": "busy"}
     assert rolling.new.ask("call", **call) == {"refused": "outcome-unknown"}
     rolling.new.ask("age_claims")
-    assert (rolling.old.ask("call", **call), runs(rolling.new, "busy")) == ({"refused": StoreUnavailable.slug}, 1)
-    assert "returned" in rolling.new.ask("call", **call)
+    assert "replayed=False" in rolling.old.ask("call", **call)["returned"]
+    assert "replayed=True" in rolling.new.ask("call", **call)["returned"]
 
 
 @pytest.mark.parametrize("upgrade", [*(f"from_format_{n}" for n in (4, 5, 6, 7)), "from_latest_release"], indirect=True)
@@ -409,11 +404,28 @@ def test_an_etag_that_format_6_has_reserved_is_refused_until_a_sweeper_raises_th
             assert (answer["status"], answer["replayed"]) == (201, True)
 
 
-def test_an_old_worker_leaves_an_operation_whose_call_was_given_up_to_new_ones(from_latest_release):
+def test_an_old_worker_finishes_an_operation_whose_call_a_new_one_has_given_up(from_latest_release):
     old, new, call = from_latest_release.old, from_latest_release.new, {"function": "gives_up", "intent": "given-up"}
     for _ in range(2):
         assert new.ask("call", **call) == {"refused": "outcome-unknown"}
         new.ask("age_claims")
-    assert old.ask("call", **call) == UNAVAILABLE
-    assert new.ask("call", **call) == new.ask("call", **call) == {"returned": "'declined'"}
+    assert old.ask("call", **call) == new.ask("call", **call) == {"returned": "'declined'"}
     assert runs(new, "given-up") == 2
+
+
+@pytest.mark.parametrize("upgrade", ["from_format_7"], indirect=True)
+def test_an_old_operation_with_a_password_among_its_parameters_is_finished(upgrade):
+    old, new = upgrade.old, upgrade.new
+    call = {"function": "sign_up", "intent": "signed-up", "account": {"password": "secret"}}
+    assert old.ask("call", **call) == {"refused": "outcome-unknown"}
+    old.ask("age_claims")
+    assert "returned" in new.ask("call", **call)
+    effects = new.ask("effects_of", key="signed-up")
+    assert {step: len(details) for step, details in effects.items()} == {"reserve": 1, "run": 2, "finish": 1}
+
+
+@pytest.mark.parametrize("upgrade", ["from_format_7"], indirect=True)
+def test_an_old_task_that_was_staged_without_resend_after_runs_although_it_has_no_row(upgrade):
+    (message,) = upgrade.old.ask("send_reminder", intent="without-row", by_default=True)
+    upgrade.new.ask("run_reminder", message=message)
+    assert (runs(upgrade.new, "without-row"), upgrade.new.ask("count_tasks")) == (1, 0)

@@ -11,7 +11,7 @@ from uuid import UUID
 from django.apps import apps
 from django.conf import settings
 from django.contrib.auth.models import User
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import connection
 from django.db.models import F
 from django.test import Client, override_settings
@@ -60,6 +60,15 @@ def sweep():
 
 def prune():
     call_command("idempotency", "prune")
+
+
+def release(key):
+    """Return why the command has refused, or None if it has released the key."""
+    try:
+        call_command("idempotency", "release", key)
+    except CommandError as error:
+        return str(error)
+    return None
 
 
 def answer(derived_key):
@@ -197,21 +206,15 @@ def execute(statement):
         cursor.execute(statement)
 
 
-def age_claims():
-    earlier = {name: F(name) - timedelta(minutes=5) for name in ("claimed_at", "lease_expires_at")}
+def age_claims(minutes=5):
+    earlier = {name: F(name) - timedelta(minutes=minutes) for name in ("claimed_at", "lease_expires_at")}
     return IdempotencyKey.objects.filter(sealed_at=None).update(**earlier)
 
 
-def end_pauses():
-    IdempotencyKey.objects.filter(sealed_at=None).update(sweep_after=None)
-
-
-def progress_of(key):
-    return IdempotencyKey.objects.values("parameters", "steps").get(key=key)
-
-
-def reason_of(key):
-    return IdempotencyKey.objects.get(key=key).held_reason
+def request_line_of(key):
+    """Only for today's code."""
+    display = import_module("django_idempotency.recovery.support.display")
+    return display.find_request_line(IdempotencyKey.objects.get(key=key))
 
 
 def in_flight():

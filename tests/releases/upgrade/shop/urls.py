@@ -43,6 +43,12 @@ POLICIES = {
     "subscription": build_webhook_policy(hook=tenant),
 }
 
+# A deployment gives these views the mode AT_MOST_ONCE, while workers without that mode still serve them in another.
+for earlier in IdempotencyMode.ATOMIC, IdempotencyMode.LEASED, IdempotencyMode.PHASED:
+    POLICIES[f"was_{earlier.value}"] = IdempotencyPolicy(
+        mode=getattr(IdempotencyMode, "AT_MOST_ONCE", earlier), max_wait=timedelta(milliseconds=200)
+    )
+
 
 def serve(request, policy, respond):
     intent = request.headers["Idempotency-Key"]

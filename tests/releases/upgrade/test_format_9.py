@@ -1,0 +1,245 @@
+"""Workers of 1.0.0 beside today's, and after a rollback, with and without ENCRYPTION_KEYS.
+
+They share every record but those of AT_MOST_ONCE mode, which they must neither release nor run again.
+"""
+
+import signal
+from contextlib import ExitStack
+from types import SimpleNamespace
+from uuid import uuid4
+
+import pytest
+
+from tests.support.repository.releases import ROOT
+
+from . import cases
+from .workers import running, scratch_database
+
+pytestmark = pytest.mark.wide
+
+each_side = pytest.mark.parametrize("first", ["old", "new"])
+each_earlier_mode = pytest.mark.parametrize("path", [f"/drf/was_{mode}/" for mode in ("atomic", "leased", "phased")])
+
+AFTER_RETENTION = 3 * 24 * 60
+
+
+@pytest.fixture(scope="module")
+def deployment(release, folder):
+    """Two workers of each side. The "dying" ones never serve themselves, so they have no threads and can fork."""
+    codes = {"old": release("1.0.0"), "new": ROOT, "dying old": release("1.0.0"), "dying new": ROOT}
+    with scratch_database(folder) as database, ExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("SHOP_URLS", "shop.reserved")
+            workers = {name: stack.enter_context(running(code, database, folder)) for name, code in codes.items()}
+        workers["old"].ask("install")
+        workers["new"].ask("migrate")
+        yield workers
+
+
+@pytest.fixture(params=["default settings", "encryption keys"])
+def sides(request, deployment):
+    is_encrypted = request.param == "encryption keys"
+    with ExitStack() as stack:
+        for worker in deployment.values():
+            stack.enter_context(worker.encrypting(is_encrypted))
+        old, new = deployment["old"], deployment["new"]
+        yield SimpleNamespace(old=old, new=new, workers=deployment, key=uuid4().hex, is_encrypted=is_encrypted)
+
+
+def replay_of(answer):
+    return answer | {"replayed": True}
+
+
+def count_effects(sides, key=None):
+    return {step: len(details) for step, details in sides.new.ask("effects_of", key=key or sides.key).items()}
+
+
+def die_in(step, sides, first, case):
+    dying = sides.workers[f"dying {first}"]
+    assert dying.ask("post_and_die", step=step, **case) == -signal.SIGKILL, dying.log.read_text()
+    dying.ask("age_claims")
+
+
+def assert_retries_run_nothing(sides, case, answer):
+    effects = count_effects(sides, case["key"])
+    assert sides.old.ask("post", **case) == replay_of(answer)
+    assert sides.new.ask("post", **case) == replay_of(answer)
+    assert count_effects(sides, case["key"]) == effects
+
+
+def assert_old_side_leaves_alone(sides, case):
+    """Try each way in which 1.0.0 could free the key of an unfinished record."""
+    sides.old.ask("sweep")
+    sides.old.ask("prune")
+    assert "another version" in (sides.old.ask("release", key=sides.key) or "released")
+    assert sides.old.ask("post", **case)["status"] == 503
+    assert sides.key in sides.new.ask("in_flight")
+    assert count_effects(sides) == {"run": 1}
+
+
+def assert_interrupted(sides, case):
+    answer = sides.new.ask("post", **case)
+    assert (answer["status"], "#interrupted" in answer["body"], count_effects(sides)) == (500, True, {"run": 1})
+
+
+@each_earlier_mode
+def test_the_old_side_leaves_a_running_request_of_at_most_once_mode_to_its_owner(sides, path):
+    case = cases.request(sides.key, path)
+    assert sides.new.ask("post", pause_in="run", **case) == "paused"
+    try:
+        sides.old.ask("sweep")
+        refusal = sides.old.ask("release", key=sides.key)
+        duplicate = sides.old.ask("post", **case)
+    finally:
+        answer = sides.new.ask("go on")
+    assert refusal
+    assert (duplicate["status"], answer["status"]) == (503, 201)
+    assert (sides.new.ask("post", **case), count_effects(sides)) == (replay_of(answer), {"run": 1})
+
+
+@pytest.mark.parametrize(("mode", "end"), [("atomic", "kill"), ("leased", "5xx"), ("phased", "kill")])
+def test_the_old_side_never_frees_an_interrupted_key_even_after_its_retention(sides, mode, end):
+    case = cases.request(sides.key, f"/drf/was_{mode}/?status=502")
+    if end == "kill":
+        die_in("run", sides, "new", case)
+    else:
+        assert sides.new.ask("post", **case)["status"] == 502
+    assert_old_side_leaves_alone(sides, case)
+    sides.old.ask("age_claims", minutes=60)  # Any other claim would be stale by now.
+    assert_old_side_leaves_alone(sides, case)
+    assert_interrupted(sides, case)
+
+    sides.old.ask("age_claims", minutes=AFTER_RETENTION)
+    assert_old_side_leaves_alone(sides, case)
+    # The old sweeper has taken a lease in order to read the record, and the retention counts from the end of that.
+    assert_interrupted(sides, case)
+    sides.old.ask("age_claims", minutes=AFTER_RETENTION)
+    sides.new.ask("sweep")
+    assert sides.key not in sides.new.ask("in_flight")
+
+
+@each_earlier_mode
+def test_the_old_side_never_runs_a_sealed_request_of_at_most_once_mode_again(sides, path):
+    case = cases.request(sides.key, path)
+    answer = sides.new.ask("post", **case)
+    for command in ("sweep", "prune"):
+        sides.old.ask(command)
+    assert sides.old.ask("release", key=sides.key)
+    assert (answer["status"], sides.old.ask("post", **case)["status"]) == (201, 503)
+    assert (sides.new.ask("post", **case), count_effects(sides)) == (replay_of(answer), {"run": 1})
+
+
+@each_earlier_mode
+def test_a_view_that_now_has_at_most_once_mode_replays_what_the_old_side_has_answered(sides, path):
+    case = cases.request(sides.key, path)
+    answer = sides.old.ask("post", **case)
+    assert answer["status"] == 201
+    assert_retries_run_nothing(sides, case, answer)
+
+
+def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(sides):
+    case = cases.request(sides.key, "/drf/was_phased/")
+    die_in("capture", sides, "old", case)
+    sides.new.ask("post", **case)
+    sides.new.ask("sweep")
+    assert sides.new.ask("post", **case)["status"] == 201
+    assert count_effects(sides) == {"plan": 1, "authorise": 1, "capture": 2, "receipt": 1}
+
+
+def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(sides):
+    case = cases.request(sides.key, "/drf/was_leased/")
+    die_in("run", sides, "old", case)
+    die_in("run", sides, "new", case)
+    assert_old_side_leaves_alone(sides, case)
+    assert_interrupted(sides, case)
+
+
+@each_side
+def test_a_recorded_refusal_is_corrected_once_by_the_other_side(sides, first):
+    refused = cases.request(sides.key, "/drf/default/?status=400")
+    corrected = cases.request(sides.key, "/drf/default/")
+    assert sides.workers[first].ask("post", **refused)["status"] == 400
+    answer = (sides.new if first == "old" else sides.old).ask("post", **corrected)
+    assert (answer["status"], count_effects(sides)) == (201, {"run": 2})
+    assert_retries_run_nothing(sides, corrected, answer)
+
+
+@each_side
+def test_the_other_side_takes_over_a_stale_lease_whose_writes_are_rolled_back(sides, first):
+    case = cases.request(sides.key, "/drf/leased/")
+    die_in("run", sides, first, case)
+    answer = (sides.new if first == "old" else sides.old).ask("post", **case)
+    assert (answer["status"], count_effects(sides)) == (201, {"run": 1})
+    assert_retries_run_nothing(sides, case, answer)
+
+
+each_finish = pytest.mark.parametrize("how", ["retry", "sweep"])
+
+
+def finish(sides, case, first, how):
+    """Let the other side finish an operation that has died in its capture. Return the response."""
+    finisher = "new" if first == "old" else "old"
+    assert sides.new.ask("request_line_of", key=sides.key) == (f"POST {case['path']}" if first == "new" else None)
+    if how == "retry":
+        assert sides.workers[finisher].ask("post", **case)["status"] == 201
+    else:
+        sides.workers[finisher].ask("sweep")
+    answer = sides.new.ask("post", **case)
+    assert (answer["status"], answer["replayed"]) == (201, True)
+    effects = sides.new.ask("effects_of", key=sides.key)
+    (plan,) = effects.pop("plan")
+    authorise, capture, receipt = plan.split()
+    assert effects == {"authorise": [authorise], "capture": [capture, capture], "receipt": [receipt]}
+    return answer
+
+
+@each_side
+@each_finish
+def test_an_operation_is_finished_by_the_other_side_under_its_derived_keys(sides, first, how):
+    case = cases.request(sides.key, "/drf/phased/")
+    die_in("capture", sides, first, case)
+    assert_retries_run_nothing(sides, case, finish(sides, case, first, how))
+
+
+@each_side
+@each_finish
+def test_a_reserved_etag_keeps_rivals_away_until_the_other_side_has_finished(sides, first, how):
+    case = cases.request(sides.key, f"/orders/{sides.new.ask('add_order')}/pay/") | {"if_match": '"1"'}
+    rival = case | {"key": f"rival-{sides.key}"}
+    die_in("capture", sides, first, case)
+    assert [each.ask("post", **rival)["status"] for each in (sides.old, sides.new)] == [412, 412]
+    assert_retries_run_nothing(sides, case, finish(sides, case, first, how))
+    assert [each.ask("post", **rival)["status"] for each in (sides.old, sides.new)] == [412, 412]
+    assert (sides.new.ask("order_version"), count_effects(sides, rival["key"])) == (2, {})
+
+
+@each_side
+def test_the_retry_of_a_conditional_request_gets_no_412(sides, first):
+    case = cases.request(sides.key, f"/edits/{sides.new.ask('add_order')}/edit/") | {"if_match": '"1"'}
+    answer = sides.workers[first].ask("post", **case)
+    assert_retries_run_nothing(sides, case, answer)
+    assert (answer["status"], sides.new.ask("order_version"), count_effects(sides)) == (201, 2, {"run": 1})
+
+
+@each_side
+def test_a_held_task_is_sent_once_by_the_other_side_and_never_if_it_is_in_doubt(sides, first):
+    sweeper = sides.new if first == "old" else sides.old
+    holder = sides.workers[first]
+    holder.ask("hold_task", text=sides.key, dies_at="before_hooks")
+    holder.ask("hold_task", text=f"in doubt {sides.key}", dies_at="before_sent")
+    assert sweeper.ask("send_tasks") == {"sent": [f"[['{sides.key}'], {{'amount': 1}}]"], "kept": 1}
+    assert holder.ask("send_tasks") == {"sent": [], "kept": 1}
+    holder.ask("discard_tasks")
+
+
+def test_a_rollback_passes_its_checks_serves_new_keys_and_keeps_the_records_of_format_9(sides):
+    before, after = (cases.request(f"{sides.key}-{when}", "/drf/default/") for when in ("before", "after"))
+    interrupted = cases.request(sides.key, "/drf/was_atomic/?status=502")
+    answer = sides.new.ask("post", **before)
+    assert sides.new.ask("post", **interrupted)["status"] == 502
+    sides.old.ask("migrate")
+    assert_old_side_leaves_alone(sides, interrupted)
+    assert_retries_run_nothing(sides, before, answer)
+    answer = sides.old.ask("post", **after)
+    assert answer["status"] == 201
+    assert sides.old.ask("post", **after) == replay_of(answer)
