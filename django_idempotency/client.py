@@ -106,7 +106,8 @@ def keyed(
 ) -> dict[str, Any]:
     """Return the arguments that make ``httpx_retries.retry_request`` repeat a request under ``key``.
 
-    It repeats POST, PUT, PATCH and DELETE, unless the body can be read only once.
+    It repeats POST, PUT, PATCH and DELETE, unless the body can be read only once. It stops at the problem
+    ``interrupted``, a 500. Keep the key then, and replace it only once you know that the request had no effect.
 
     :param key: the key of the intent, such as a column of its row. A key that is made for this call protects nothing.
     :param headers: other headers of the request.

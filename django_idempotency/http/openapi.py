@@ -20,6 +20,7 @@ from ..core import errors
 from ..core.keys import BARE_KEY, MAX_KEY_LENGTH
 from ..core.outcome_rules import Decision
 from ..core.policy import ResolvedPolicy
+from ..core.states import IdempotencyMode
 from ..core.wording import spell_duration
 from .problems import STATUSES
 
@@ -202,6 +203,11 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
     if policy.compact:
         sentences.append("A retry may show the object as it is by then, or get 410 if it is gone.")
     sentences.append(f"A retry must repeat {_describe_content(policy)}.")
+    if policy.mode is IdempotencyMode.AT_MOST_ONCE:
+        sentences += [
+            "After a crash of the first request, a retry is not executed, and gets 500 with the problem `interrupted`.",
+            "Look whether the request took effect, and send it with a new key only if it did not.",
+        ]
     schema = {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": _KEY_PATTERN}
     if policy.require_uuid:
         schema = {"type": "string", "format": "uuid"}
@@ -226,15 +232,22 @@ def _describe_content(policy: ResolvedPolicy) -> str:
 
 def _find_refusals(policy: ResolvedPolicy) -> dict[int, list[type[errors.IdempotencyError]]]:
     """Return the errors of each status that a client has to expect."""
+    is_at_most_once = policy.mode is IdempotencyMode.AT_MOST_ONCE
     left_out = {
         errors.MissingKey: not policy.required,
         errors.MalformedFirstSent: current().FIRST_SENT_HEADER is None,
         errors.TooLate: not policy.refuse_late,
         errors.AnonymousScope: True,  # The project describes its authentication.
         errors.InvalidSignature: policy.verify is None,
+        errors.Interrupted: not is_at_most_once,
+        # In that mode, nobody takes a claim over or settles it, and the view has no transaction of ours.
+        errors.Held: is_at_most_once,
+        errors.LeaseLost: is_at_most_once,
+        errors.TransactionConflict: is_at_most_once,
     }
     found: dict[int, list[type[errors.IdempotencyError]]] = {}
     for error, status in STATUSES.items():
-        if status not in (405, 500) and not left_out.get(error):
+        is_expected = status not in (405, 500) or error is errors.Interrupted
+        if is_expected and not left_out.get(error):
             found.setdefault(status, []).append(error)
     return found

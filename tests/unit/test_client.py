@@ -13,7 +13,8 @@ import requests
 from httpx_retries import RetryTransport, aretry_request, retry_request
 
 from django_idempotency.client import keyed
-from django_idempotency.core.errors import MalformedKey
+from django_idempotency.core.errors import Interrupted, MalformedKey
+from django_idempotency.http.problems import problem_response
 from example_project import requests_client
 
 KEY = UUID("c4ca4238-a0b9-4382-8dcc-509a6f75849b")
@@ -112,6 +113,19 @@ def test_a_500_is_repeated_unless_it_is_a_problem_without_retry_after(waits):
     final = httpx.Response(500, headers={"Content-Type": "application/problem+json"})
     response, keys = send(httpx.Response(500), final, **keyed(KEY))
     assert (response, len(keys)) == (final, 2)
+
+
+@pytest.mark.wide
+def test_both_clients_stop_at_an_interrupted_request(waits):
+    problem = problem_response(Interrupted())
+    final = httpx.Response(problem.status_code, headers=dict(problem.headers))
+    assert send(httpx.Response(502), final, **keyed(KEY)) == (final, [str(KEY)] * 2)
+    waits.clear()
+    session, final = requests.Session(), requests.Response()
+    final.status_code = problem.status_code
+    final.headers.update(problem.headers)
+    session.send = lambda *_, **__: final
+    assert (requests_client.request(session, "POST", "http://127.0.0.1/", {}, KEY), waits) == (final, [])
 
 
 @pytest.mark.wide

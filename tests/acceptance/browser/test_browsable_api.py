@@ -76,3 +76,17 @@ def test_a_double_click_in_the_browsable_api_creates_one_row(browser):
             submit(browser, "post-object-form", "name", "once")
     wait_for(browser, "HTTP 201")
     assert (Group.objects.count(), IdempotencyKey.objects.count()) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("tab", "field", "value"),
+    [("post-object-form", "name", "once"), ("post-generic-content-form", "_content", '{"name": "once"}')],
+)
+def test_the_browsable_api_warns_of_an_interrupted_request(browser, tab, field, value):
+    browser.open("/crashing/")
+    # The first attempt, under the key of the page. Its response is not shown, as if it were lost.
+    crashing = '$.post("", { name: "once" }).fail(({ status }) => arguments[0](status))'
+    assert browser.driver.execute_async_script(crashing) == 500
+    submit(browser, tab, field, value)
+    wait_for(browser, "may or may not have been processed")
+    assert Group.objects.count() == 1

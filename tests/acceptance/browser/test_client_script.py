@@ -83,6 +83,26 @@ def test_a_recorded_429_ends_the_retries_and_the_next_attempt_has_a_new_key(brow
     assert [order(browser, refusal=429, counts=1), order(browser)] == [("error 429", 1), (201, 2)]
 
 
+def test_the_key_of_an_interrupted_request_stays_until_the_user_starts_anew(browser):
+    buying = """
+        const [version, done] = arguments;
+        const keep = (error) => done((window.startAnew = error.startAnew) ? "interrupted" : `${error}`);
+        import("/send.js")
+          .then(({ send }) => send("/labels/", { version }, "label 7", version))
+          .then(({ status }) => done(status), keep);
+    """
+
+    def buy(version):
+        return browser.driver.execute_async_script(buying, version), Group.objects.count()
+
+    open_tab(browser, {"crash": 1})
+    assert buy(1) == ("interrupted", 1)
+    open_tab(browser, {})
+    assert [buy(1), buy(2)] == [("interrupted", 1), ("interrupted", 1)]
+    browser.ask("window.startAnew()")
+    assert [buy(1), buy(1)] == [(201, 2), (201, 2)]
+
+
 @pytest.fixture
 def unpaid(committed_on_server):
     return Order.objects.create(owner=User.objects.create(username="ann"), amount=500)

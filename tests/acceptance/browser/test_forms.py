@@ -100,6 +100,17 @@ def test_somebody_goes_back_and_sends_the_form_again(browser, form, button, afte
     assert (browser.path, Group.objects.count()) == (after, 1)
 
 
+def test_an_interrupted_form_runs_again_only_from_a_page_that_is_opened_anew(browser):
+    browser.open("/crash/")
+    browser.follow(browser.one("button"))
+    browser.driver.back()
+    browser.follow(browser.one("button"))
+    assert ("may or may not" in browser.driver.title, Group.objects.count()) == (True, 1)
+    browser.open("/crash/")
+    browser.follow(browser.one("button"))
+    assert (browser.driver.title, Group.objects.count()) == ("Thank you", 2)
+
+
 @pytest.mark.parametrize("script", ["hurried", "still_loading"], ids=["its pictures", "its end"])
 def test_somebody_goes_back_and_does_not_wait_for_the_page(browser, script):
     browser.open(f"/thank/?{script}")

@@ -415,3 +415,15 @@ def test_two_views_do_not_share_a_schema():
     schemas = [each.schema for each in views]
     assert [each.view for each in schemas] == views
     assert [each.schema for each in views] == schemas, "a view may ask its schema which method it describes"
+
+
+@pytest.mark.parametrize("mode", ["atomic", "leased", "at_most_once"])
+def test_only_a_view_that_runs_at_most_once_is_described_as_interrupted(generate, mode):
+    operation = generate(view(idempotency_policy=IdempotencyPolicy(mode=mode)).as_view)["post"]
+    responses, is_interrupted = operation["responses"], mode == "at_most_once"
+    listed = re.findall(r"- `(.*)`", "\n".join(each["description"] for each in responses.values()))
+    (key,) = (each for each in operation["parameters"] if each["name"] == KEY)
+    assert ("500" in responses, "interrupted" in listed, "interrupted" in key["description"]) == (is_interrupted,) * 3
+    assert {"held", "lease-lost", "transaction-conflict"}.isdisjoint(listed) is is_interrupted
+    assert "broken-transaction" not in listed
+    assert "headers" not in responses.get("500", {})

@@ -169,6 +169,19 @@ def decide(request):
     return TemplateResponse(request, engines["django"].from_string(page))
 
 
+@never_cache
+@idempotent_view(key=from_form, mode="at_most_once")
+def crash(request):
+    """Fails after it has added the first group."""
+    if request.method != "POST":
+        page = PAGE + SCRIPTS["fetched_anew"]
+        return TemplateResponse(request, engines["django"].from_string(page))
+    Group.objects.create(name=uuid4())
+    if Group.objects.count() == 1:
+        raise RuntimeError("The carrier is down.")
+    return HttpResponse("<!doctype html><title>Thank you</title>")
+
+
 QUEUE = """
 {% load idempotency static %}<!doctype html><title>A queue</title>
 <script>addEventListener("unload", () => {}) // The Back button fetches the page anew.</script>
@@ -233,6 +246,7 @@ urlpatterns = [
     path("add/", login_required(Add.as_view())),
     path("thank/", login_required(thank)),
     path("decide/", login_required(decide)),
+    path("crash/", login_required(crash)),
     path("toggle/", login_required(toggle)),
     path("queue/", login_required(queue)),
     path("rows/", login_required(rows)),

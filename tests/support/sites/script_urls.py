@@ -43,6 +43,18 @@ class Orders(IdempotencyMixin, APIView):
     put = patch = delete = post
 
 
+class Labels(Orders):
+    """With the cookie ``crash``, it fails after its order."""
+
+    idempotency_policy = IdempotencyPolicy(scope=lambda request: "ann", mode="at_most_once")
+
+    def post(self, request):
+        response = super().post(request)
+        if "crash" in request.COOKIES:
+            raise RuntimeError("The carrier is down.")
+        return response
+
+
 class Payments(Orders):
     """Pay the one order, which allows one attempt at a time. Each charge is a group.
 
@@ -79,6 +91,7 @@ def script(request, name):
 urlpatterns = [
     path("cart/", lambda request: HttpResponse(PAGE)),
     path("orders/", gateway, {"view": Orders}),
+    path("labels/", gateway, {"view": Labels}),
     path("pay/", gateway, {"view": Payments}),
     path("<slug:name>.js", script),
     path("ky/<path:path>", serve, {"document_root": os.environ.get("KY_FOLDER")}),
