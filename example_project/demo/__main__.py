@@ -86,9 +86,10 @@ def _run_scenes(processor: ProcessorServer, report: Report) -> int:
     from .context import Context
     from .scenes import Scenes
 
+    failpoints = ("before_seal", "after_call/authorise", "before_hooks")
     with (
         ApiServer({"ROOT_URLCONF": "example_project.demo.checkout.urls"}) as api,
-        KillableApi("before_seal", "after_call/authorise", "before_hooks") as killable_api,
+        KillableApi(*failpoints, urls="example_project.demo.labels") as killable_api,
         ApiServer({"PROCESSOR_TIMEOUT": str(SHORT_TIMEOUT)}, workers=1) as impatient_api,
     ):
         report.say(f"The card processor listens on {processor.url}")

@@ -42,6 +42,7 @@ class Scenes:
         yield Scene("The account is empty, the client asks again", "declined once", self.declined)
         yield Scene("A provider sends one webhook five times at once", "booked once", self.webhook)
         yield from self.cards.scenes()
+        yield Scene("A worker is killed, and the carrier takes no keys", "one label bought", self.label_interrupted)
         yield Scene("The books", "balanced", self.books)
 
     def unprotected(self) -> None:
@@ -170,6 +171,17 @@ class Scenes:
         self.context.check_balance(self.bob)
         forged = send(url, body, list({**headers, "Webhook-Signature": "0" * 64}.items()))
         self.check("a forged signature: 403", forged.status == 403, forged)
+
+    def label_interrupted(self) -> None:
+        self.say("The view is in AT_MOST_ONCE mode, because no rollback can take back a shipping label.")
+        label = Request("/labels/", {"parcel": f"parcel-{uuid4()}"})
+        self.context.post_and_kill_worker(self.alice, label, at="before_seal")
+        self.context.expire_leases(label)
+        retry = self.context.post(self.context.killable_api, self.alice, label)
+        self.check("the retry hears 500 interrupted", (retry.status, retry.problem) == (500, "interrupted"), retry)
+        self.check("without advice to retry", "Retry-After" not in retry.headers, retry.headers)
+        bought = self.context.processor.effects(label.body["parcel"])
+        self.check("the carrier has sold one label, and saw no key", [each.key for each in bought] == [None], bought)
 
     def books(self) -> None:
         self.check("every transfer adds up to zero", ledger.is_balanced(), list(ledger.unbalanced_transfers()))

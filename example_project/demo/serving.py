@@ -104,15 +104,16 @@ class KillableApi(ApiServer):
     """An API server whose workers can be killed at a failpoint.
 
     :param points: the failpoints that ``kill_at`` accepts.
+    :param urls: the module with its URLs.
     """
 
-    def __init__(self, *points: str) -> None:
+    def __init__(self, *points: str, urls: str) -> None:
         self._folder = tempfile.TemporaryDirectory()
         # A failpoint acts as long as its file is missing.
         for point in points:
             self._marker(point).touch()
         armed = ",".join(f"{point}:kill@{self._marker(point)}" for point in points)
-        super().__init__({"IDEMPOTENCY_FAILPOINTS": armed})
+        super().__init__({"IDEMPOTENCY_FAILPOINTS": armed, "ROOT_URLCONF": urls})
 
     def __exit__(self, *exc_info: object) -> None:
         super().__exit__(*exc_info)

@@ -111,6 +111,7 @@ def test_customers_are_charged_twice_without_protection_and_never_with_it(start)
     assert output.count("CHARGED TWICE") == 1
     assert re.search(r"^  charged twice +1 +0$", output, re.MULTILINE), output
     assert "12 -> 8 -> 4 -> 0" in output, "the outage drains"
+    assert re.search(r"the carrier takes no keys +one label bought$", output, re.MULTILINE), output
     assert "No hostname was supplied" not in output
     assert "\033" not in output, "colours are for terminals"
 
