@@ -1,169 +1,42 @@
-"""Below 500, a request with a new key leaves the rows and tasks of one without a key, and its retry adds none.
+"""A request with a new key leaves what one without a key leaves, and its retry adds nothing.
 
-Each seed makes a view that writes, reads and queues tasks, and then answers or refuses. ``VIEWS=2000`` plays more.
+In ATOMIC and LEASED mode, that holds for rows and tasks below 500. In AT_MOST_ONCE mode, it holds for every answer, and
+for what other systems see. ``VIEWS=2000`` plays more views.
 """
 
-import os
-import queue
-import random
 from collections import Counter
-from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import partial
+from contextlib import closing
+from dataclasses import dataclass
 
 import pytest
 from django.contrib.auth.models import Group
-from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
-from django.db import IntegrityError, transaction
-from django.http import Http404, HttpResponse
-from rest_framework import exceptions
+from django.db import connections
 
-from tests.support.sites.modes import TRANSACTIONAL
+from django_idempotency import IdempotencyMode
 
-from .kinds_of_write import READS, list_writes, prepare_rows, read_rows, stored_routines
-from .table import api_exception
-from .ways import PLAIN, WAYS, Reply
-
-VIEWS = int(os.environ.get("VIEWS", "40"))
+from .generated_views import SECOND, VIEWS, Generator, UnreviewedGenerator, World, take_tasks
+from .kinds_of_write import prepare_rows, read_rows, stored_routines
+from .site import REPLAYED, problem
+from .ways import WAYS
 
 
-class Refused(Exception):
-    pass
-
-
-class RefusingMiddleware:
-    def __init__(self, get_response):
-        self.get_response = get_response
-
-    def __call__(self, request):
-        return self.get_response(request)
-
-    def process_exception(self, request, exception):
-        return HttpResponse(status=400) if isinstance(exception, Refused) else None
-
-
-RETURNED = (200, 201, 303, 400, 401, 402, 403, 404, 409, 422, 423, 429)
-RAISED = (Http404, PermissionDenied, BadRequest, SuspiciousOperation, Refused)
-RAISED_IN_REST = (exceptions.ValidationError, exceptions.Throttled, exceptions.NotFound, partial(api_exception, 402))
-
-
-@dataclass
-class View:
-    """:param may_drop: the tasks that a rollback of the view's own making may drop."""
-
-    steps: list = field(default_factory=list)
-    names: list = field(default_factory=list)
-    may_drop: set = field(default_factory=set)
-
-    def __call__(self, call):
-        for step in self.steps:
-            reply = step()
-        return reply
-
-
-class Generator:
-    def __init__(self, seed, task):
-        self.random, self.task = random.Random(seed), task
-        self.way = self.random.choice([*WAYS])
-        self.mode = self.random.choice(TRANSACTIONAL)
-        self.atomic_requests = self.way != "async_function" and self.random.random() < 0.3
-        self.view = View()
-        self._queued = set()
-        makers = [self.write] * 3 + [self.read, self.queue, self.queue, self.hook, self.undone_block, self.alert]
-        for position in range(self.random.randint(0, 4)):
-            self.view.steps.append(self.random.choice(makers)(f"step{position}"))
-        self.view.steps.append(self.end())
-
-    def choose(self, options):
-        name = self.random.choice([*options])
-        self.view.names.append(name)
-        return options[name]
-
-    def write(self, label):
-        return partial(self.choose(list_writes()), label)
-
-    def read(self, _):
-        return self.choose(READS)
-
-    def queue(self, label):
-        self._queued.add(label)
-        ways = {
-            "delay": partial(self.task.delay, label),
-            "signature": self.task.s(label).apply_async,
-            "send_task": partial(self.task.app.send_task, self.task.name, [label]),
-        }
-        return self.choose(ways)
-
-    def hook(self, label):
-        self.view.names.append("on_commit")
-        return partial(transaction.on_commit, partial(self.task.delay, label))
-
-    def undone_block(self, label):
-        write, send = self.write(label), self.queue(label)
-        self.view.names.append("(both undone)")
-        self.view.may_drop.add(label)
-
-        def step():
-            with suppress(Refused), transaction.atomic():
-                write()
-                send()
-                raise Refused
-
-        return step
-
-    def alert(self, label):
-        self.view.names.append("task in except")
-
-        def step():
-            try:
-                with transaction.atomic():
-                    Group.objects.bulk_create([Group(name="twice"), Group(name="twice")])
-            except IntegrityError:
-                self.task.delay(label)
-
-        return step
-
-    def end(self):
-        if self.random.random() < 0.5:
-            status = self.random.choice(RETURNED)
-            headers = {"Retry-After": "1"} if self.random.random() < 0.2 else {}
-            self.view.names.append(f"returns {status} {headers}")
-            return partial(Reply, status, {}, headers)
-        error = self.random.choice(RAISED if self.way in PLAIN else RAISED + RAISED_IN_REST)
-        self.view.names.append(f"raises {error}")
-        if self.atomic_requests:
-            self.view.may_drop |= self._queued
-
-        def step():
-            raise error()
-
-        return step
-
-
-def take_tasks(worker):
-    labels = Counter()
-    with suppress(queue.Empty):
-        while True:
-            (label,), _, _ = worker.next().payload
-            labels[label] += 1
-    return labels
-
-
-@pytest.fixture
-def routines(committed):
+@pytest.fixture(autouse=True)
+def project(committed, settings):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{Generator.__module__}.RefusingMiddleware"]
     with stored_routines():
         yield
 
 
-def test_a_key_changes_neither_rows_nor_tasks_and_a_retry_adds_none(
-    routines, site, case, settings, worker, in_atomic_requests
-):
-    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.RefusingMiddleware"]
-
+@pytest.fixture
+def task(worker):
     @worker.app.task(name="tests.note", shared=False)
     def task(label):
         pass
 
+    return task
+
+
+def test_a_key_changes_neither_rows_nor_tasks_and_a_retry_adds_none(site, case, worker, task, in_atomic_requests):
     for seed in range(VIEWS):
         made = Generator(seed, task)
         with case(f"{seed}: {made.way}, {made.mode.name}, ATOMIC_REQUESTS={made.atomic_requests}, {made.view.names}"):
@@ -181,3 +54,88 @@ def test_a_key_changes_neither_rows_nor_tasks_and_a_retry_adds_none(
             assert set(tasks - with_key) <= made.view.may_drop
 
             assert (site.send().status_code, read_rows(), take_tasks(worker)) == (status, rows, Counter())
+
+
+@pytest.fixture
+def world(project, tmp_path, monkeypatch):
+    """The second database is a file, whatever the first one is."""
+    entry = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "second.sqlite3")}
+    entry["OPTIONS"] = {"init_command": "PRAGMA synchronous = OFF"}
+    monkeypatch.setitem(connections.settings, SECOND, connections.configure_settings({"default": entry})["default"])
+    with closing(connections[SECOND]) as second, closing(connections.create_connection("default")) as onlooker:
+        with second.schema_editor() as editor:
+            editor.create_model(Group)
+        yield World(onlooker)
+    del connections[SECOND]
+
+
+@dataclass
+class Traces:
+    """What a request has left."""
+
+    rows: list
+    second_rows: list
+    tasks: Counter
+    outside: list
+
+
+def expect_of_retry(response, world, *, has_written):
+    """Return what the manual promises a retry in AT_MOST_ONCE mode, from how the view ends without a key."""
+    status, asks_for_retry = response.status_code, response.has_header("Retry-After")
+    if status == 503 and asks_for_retry and not has_written:
+        return "a new run"
+    if status >= 500:
+        return "interrupted"
+    may_pass_later = status in (400, 401, 403, 404, 412, 423, 428, 429) or asks_for_retry or world.has_failed_query
+    return "a new run" if status >= 400 and may_pass_later and not has_written else "a replay"
+
+
+def describe(response):
+    """Without ``Vary``: the scope of a key reads the session, so Django adds ``Cookie`` to it."""
+    return response.status_code, response.content, {name: value for name, value in response.items() if name != "Vary"}
+
+
+@pytest.mark.wide
+def test_at_most_once_a_first_attempt_is_as_without_a_key_and_only_a_released_key_runs_again(
+    site, case, worker, task, world, in_atomic_requests
+):
+    def take_traces():
+        second_rows = sorted(Group.objects.using(SECOND).values_list("name", flat=True))
+        return Traces(read_rows(), [name.split()[0] for name in second_rows], take_tasks(worker), world.take_events())
+
+    def begin():
+        prepare_rows()
+        with connections[SECOND].cursor() as cursor:
+            cursor.execute("DELETE FROM auth_group")
+        connections[SECOND].close()
+        return take_traces()
+
+    for seed in range(3 * VIEWS):
+        made = UnreviewedGenerator(seed, task, world)
+        with case(f"{seed}: {made.way}, ATOMIC_REQUESTS in {made.atomic_aliases}, {made.view.names}"):
+            for alias in ("default", SECOND):
+                in_atomic_requests(alias in made.atomic_aliases, alias)
+            view = world.watch(made.view)
+            site.add(WAYS[made.way](view, {"mode": IdempotencyMode.AT_MOST_ONCE, "required": False}))
+            untouched = begin()
+            without_key, traces = site.send(None), take_traces()
+            has_written = (traces.rows, traces.second_rows) != (untouched.rows, []) or bool(traces.tasks)
+            expected = expect_of_retry(without_key, world, has_written=has_written)
+
+            begin()
+            first = site.send()
+            assert (describe(first), take_traces()) == (describe(without_key), traces)
+
+            retry, after_retry = site.send(), take_traces()
+            got = "a new run" if after_retry.outside else "a replay" if REPLAYED in retry else problem(retry)
+            if got == "a new run" != expected and {"COPY", "driver"} & {*made.view.names}:
+                pytest.xfail("A write by COPY or on the driver's connection is not seen, so its retry writes again.")
+            assert got == expected
+            if got == "a new run":
+                assert (describe(retry), after_retry) == (describe(first), traces)
+                continue
+            assert after_retry == Traces(traces.rows, traces.second_rows, Counter(), [])
+            if got == "a replay":
+                assert (retry.status_code, retry.content) == (first.status_code, first.content)
+            else:
+                assert (retry.status_code, retry.get("Retry-After")) == (500, None)
