@@ -28,6 +28,7 @@ def main() -> None:
     parser.add_argument("--against", metavar="COMMIT", help="also measure this commit, and print the ratios to it")
     parser.add_argument("--rounds", type=int, default=20, help="rounds in which each variant has one turn")
     parser.add_argument("--clients", type=int, default=4, help="clients at once where throughput is measured")
+    parser.add_argument("--no-fsync", dest="durable", action="store_false", help="let no commit wait for the disk")
     run(parser, _report)
 
 

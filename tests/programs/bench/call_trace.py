@@ -89,13 +89,14 @@ def ways() -> dict[str, Callable[[], object]]:
     return {
         "atomic": lambda: post("/atomic/", str(uuid4())),
         "leased": lambda: post("/leased/", str(uuid4())),
+        "at_most_once": lambda: post("/at-most-once/", str(uuid4())),
         "replay": lambda: post("/atomic/", "the-same-each-time"),
     }
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--show", choices=["atomic", "leased", "replay"])
+    parser.add_argument("--show", choices=["atomic", "leased", "at_most_once", "replay"])
     options = parser.parse_args()
     os.environ["DJANGO_SETTINGS_MODULE"] = "tests.programs.bench.settings"
     import django
@@ -109,7 +110,7 @@ def main() -> None:
                 walk()
             with recorded() as trace:
                 walk()
-            print(f"{name:8}{trace}")
+            print(f"{name:14}{trace}")
             if name == options.show:
                 for call in trace.calls:
                     print(f"{'  ' * call.depth}{call.file}: {call.function}")

@@ -31,11 +31,11 @@ def run(
     :param durable: commits are waited for as in production, by PostgreSQL's own settings.
     """
     part = parser.prog.rpartition(".")[2]
-    parser.set_defaults(write=False)
+    parser.set_defaults(write=False, durable=durable)
     if f"<!-- measured: {part} -->" in PAGE.read_text(encoding="utf-8"):
         parser.add_argument("--write", action="store_true", help="replace its part of docs/benchmark.md")
     options = parser.parse_args()
-    database_url(durable=durable)
+    database_url(durable=options.durable)
     os.environ["DJANGO_SETTINGS_MODULE"] = settings
 
     import django

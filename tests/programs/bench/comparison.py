@@ -26,10 +26,11 @@ class Comparison:
         self._variants = measure.variants(versions, commit)
         self._tables: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
         self._ratios: list[tuple[str, ...]] = []
+        self._ratios_to_leased: dict[str, dict[str, str]] = defaultdict(dict)
         self._ratios_to_commit: list[tuple[str, ...]] = []
 
     def calls(self) -> None:
-        ours = [each for each in self._variants if each.path in ("/atomic/", "/leased/")]
+        ours = [each for each in self._variants if each.path in ("/atomic/", "/leased/", "/at-most-once/")]
         self._tables["calls in the package"][WARM.name] = {
             each.name: f"{len(trace.calls)} in {len(trace.files)} files"
             for each, (trace,) in measure.in_workers(ours, worker.calls, WARM).items()
@@ -38,6 +39,7 @@ class Comparison:
     def instructions(self) -> None:
         for case, counts in measure.instructions(self._variants).items():
             series = self._column("million instructions", case, counts, 1e-6)
+            self._compare_with_leased("application's instructions", case, series)
             self._compare_with_commit(f"instructions, {case.name}", series)
 
     def warm(self) -> None:
@@ -81,6 +83,11 @@ class Comparison:
             if ratios:
                 yield from table((head, *MODES), ratios)
                 yield ""
+        if columns := self._ratios_to_leased:
+            cases = dict.fromkeys(case for cells in columns.values() for case in cells)
+            rows = [(case, *(cells.get(case, "") for cells in columns.values())) for case in cases]
+            yield from table(("AT_MOST_ONCE / LEASED", *columns), rows)
+            yield ""
 
     def _time(self, case: Case, yardstick: str, variants: Sequence[Variant] = ()) -> None:
         turns = measure.in_workers(variants or self._variants, worker.seconds, case, self._rounds)
@@ -90,19 +97,17 @@ class Comparison:
             yardstick = "floor"
         self._ratio(case.name, series, yardstick)
         self._compare_with_commit(case.name, series)
+        processor = _subtract_view(case, {each: [turn.processor for turn in values] for each, values in turns.items()})
+        self._compare_with_leased("by the clock", case, series)
+        self._compare_with_leased("application's processor", case, processor)
         if case is LARGE_REPLAY:
-            processor = {each.name: [turn.processor for turn in values] for each, values in turns.items()}
             self._ratio(f"{case.name}, application's processor", processor, yardstick)
 
     def _column(self, unit: str, case: Case, measured: dict[Variant, list[float]], scale: float) -> Series:
-        """Note and return what each variant adds to the view; of a replay, where no view runs, the whole."""
-        # From the same process and round: two equal processes can differ by some percent.
-        bare = {each.worker: values for each, values in measured.items() if each.path == UNPROTECTED}
-        series, cells = {}, {}
-        for each, values in measured.items():
-            whole = case.replay or each.path == UNPROTECTED
-            series[each.name] = values if whole else [a - b for a, b in zip(values, bare[each.worker], strict=True)]
-            cells[each.name] = format(median(series[each.name]) * scale, ".2f" if whole else "+.2f")
+        """Note and return what each variant adds to the view."""
+        series, cells = _subtract_view(case, measured), {}
+        for each in measured:
+            cells[each.name] = format(median(series[each.name]) * scale, ".2f" if _is_whole(each, case) else "+.2f")
         self._tables[unit][case.name] = cells
         return series
 
@@ -111,7 +116,24 @@ class Comparison:
         cells = (ratio(series[mode], series.get(f"{yardstick}, {mode}", series[yardstick])) for mode in MODES)
         self._ratios.append((f"{what} / {yardstick}", *cells))
 
+    def _compare_with_leased(self, unit: str, case: Case, series: Series) -> None:
+        self._ratios_to_leased[unit][case.name] = ratio(series["AT_MOST_ONCE"], series["LEASED"])
+
     def _compare_with_commit(self, what: str, series: Series) -> None:
         if self._commit:
             cells = (ratio(series[mode], series[f"{self._commit}, {mode}"]) for mode in MODES)
             self._ratios_to_commit.append((what, *cells))
+
+
+def _is_whole(variant: Variant, case: Case) -> bool:
+    """A replay runs no view, so there is nothing to subtract."""
+    return case.replay or variant.path == UNPROTECTED
+
+
+def _subtract_view(case: Case, measured: dict[Variant, list[float]]) -> Series:
+    # From the same process and round: two equal processes can differ by some percent.
+    bare = {each.worker: values for each, values in measured.items() if each.path == UNPROTECTED}
+    return {
+        each.name: values if _is_whole(each, case) else [a - b for a, b in zip(values, bare[each.worker], strict=True)]
+        for each, values in measured.items()
+    }

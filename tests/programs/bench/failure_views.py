@@ -17,6 +17,7 @@ from django.utils.text import slugify
 from rest_framework.request import Request
 from rest_framework.response import Response
 
+from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 
 from . import peer_views
@@ -46,6 +47,10 @@ class Payments(peer_views.Peer):
 
 class Protected(IdempotencyMixin, Payments):
     pass
+
+
+class AtMostOnce(IdempotencyMixin, Payments):
+    idempotency_policy = IdempotencyPolicy(mode=IdempotencyMode.AT_MOST_ONCE)
 
 
 def _with_kill_after(view: Handler) -> Handler:
@@ -83,6 +88,7 @@ def _behind_peer_decorator() -> Handler:
 def _make_views() -> Iterator[tuple[str, Handler]]:
     yield "unprotected", Payments.as_view()
     yield "django-idempotency", Protected.as_view()
+    yield "django-idempotency, AT_MOST_ONCE", AtMostOnce.as_view()
     if "drf-idempotency" in INSTALLED:
         yield _BEHIND_MIDDLEWARE, Payments.as_view()
         yield "drf-idempotency, decorator", _behind_peer_decorator()

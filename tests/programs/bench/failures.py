@@ -41,6 +41,11 @@ RACE = "race"
 class Answer(NamedTuple):
     status: int
     payment: int | None
+    is_interrupted: bool = False
+
+    @property
+    def is_final(self) -> bool:
+        return self.status == 201 or self.is_interrupted
 
 
 class Outcome(NamedTuple):
@@ -63,11 +68,13 @@ class Order:
         with closing(HTTPConnection(*self.server.address, timeout=60)) as client:
             client.request("POST", f"/{slugify(self.package)}/", body, headers)
             response = client.getresponse()
-            return Answer(response.status, json.load(response)["id"] if response.status == 201 else None)
+            if response.status == 201:
+                return Answer(201, json.load(response)["id"])
+            return Answer(response.status, None, b'#interrupted"' in response.read())
 
-    def post_until_paid(self) -> Answer:
+    def post_until_final(self) -> Answer:
         deadline = time.monotonic() + RETRY_SECONDS
-        while (answer := self.post()).status != 201 and time.monotonic() < deadline:
+        while not (answer := self.post()).is_final and time.monotonic() < deadline:
             time.sleep(0.5)
         return answer
 
@@ -80,6 +87,8 @@ class Order:
             return Outcome(3 + len(paid), "paid twice" if len(paid) == 2 else f"paid {len(paid)} times")
         if any(answer.status == 201 and answer.payment not in paid for answer in answers):
             return Outcome(3, "not paid, but 201")
+        if any(answer.is_interrupted for answer in answers):
+            return Outcome(2, "paid, interrupted") if paid else Outcome(1, "not paid, interrupted")
         if refusal := next((answer.status for answer in answers if answer.status != 201), None):
             return Outcome(2, f"paid, stuck at {refusal}") if paid else Outcome(1, f"not paid, stuck at {refusal}")
         return Outcome(0, "paid once")
@@ -134,7 +143,7 @@ def _try_all(
         for (_, point), order in orders.items():
             _kill(order, point)
         with ThreadPoolExecutor(len(orders)) as pool:
-            answers = list(pool.map(Order.post_until_paid, orders.values()))
+            answers = list(pool.map(Order.post_until_final, orders.values()))
         for (case, order), answer in zip(orders.items(), answers, strict=True):
             outcomes[case] = order.judge([answer])
     return outcomes
@@ -153,7 +162,7 @@ def _race(order: Order) -> Outcome:
 
     def send(_: int) -> Answer:
         start.wait()
-        return order.post_until_paid()
+        return order.post_until_final()
 
     with ThreadPoolExecutor(RACERS) as pool:
         return order.judge(list(pool.map(send, range(RACERS))))

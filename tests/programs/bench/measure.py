@@ -14,7 +14,7 @@ from typing import TypeVar
 from example_project.demo.serving import ApiServer
 
 from . import callgrind, worker
-from .cases import REPLAY, WARM, Case
+from .cases import COLD, REPLAY, WARM, Case
 from .load import GUNICORN, Clients
 from .peers import INSTALLED
 from .workers import Worker, started
@@ -49,6 +49,7 @@ def variants(versions: Sequence[Worker], commit: str | None) -> list[Variant]:
         Variant("floor, LEASED", "/floor-leased/", today),
         Variant("ATOMIC", "/atomic/", today),
         Variant("LEASED", "/leased/", today),
+        Variant("AT_MOST_ONCE", "/at-most-once/", today),
         *in_other_workers,
         *(Variant(name, f"/{name}/", today) for name in INSTALLED),
     ]
@@ -64,7 +65,7 @@ def in_workers(
 
 
 def instructions(among: Sequence[Variant]) -> dict[Case, dict[Variant, list[float]]]:
-    counts: dict[Case, dict[Variant, list[float]]] = {WARM: {}, REPLAY: {}}
+    counts: dict[Case, dict[Variant, list[float]]] = {WARM: {}, REPLAY: {}, COLD: {}}
 
     def count(like: Worker) -> None:
         wanted = [(each, case) for case in counts for each in among if each.worker is like and each.takes(case)]
@@ -72,6 +73,7 @@ def instructions(among: Sequence[Variant]) -> dict[Case, dict[Variant, list[floa
             for each, case in wanted:
                 counted.call(worker.warm_up, each.path, case)
             for each, case in wanted:
+                counted.call(worker.warm_up, each.path, case)  # again, because the cases differ in their connections
                 counts[case][each] = [counted.call(worker.instructions, each.path, case, Path(name))]
 
     # Side by side, since load does not move a count.

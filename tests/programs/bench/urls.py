@@ -2,6 +2,8 @@ from __future__ import annotations
 
 from django.urls import path
 
+from django_idempotency import IdempotencyMode
+
 from . import peer_views, views
 
 urlpatterns = [
@@ -12,3 +14,6 @@ urlpatterns = [
     path("floor-leased/", views.FloorLeased.as_view()),
     *peer_views.urls(),
 ]
+
+if hasattr(IdempotencyMode, "AT_MOST_ONCE"):  # With --against, these URLs also serve commits without that mode.
+    urlpatterns.append(path("at-most-once/", views.build_at_most_once().as_view()))

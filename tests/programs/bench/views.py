@@ -1,4 +1,4 @@
-"""One effect behind five fronts: unprotected, the library's two modes, and the floor's two."""
+"""One effect: unprotected, in each mode of the library, and in the two of the floor."""
 
 from __future__ import annotations
 
@@ -77,6 +77,15 @@ class Leased(IdempotencyMixin, View):
 
     def post(self, request: Request) -> HttpResponseBase:
         return pay(request)
+
+
+def build_at_most_once() -> type[View]:
+    """The unprotected view with its own transaction, because this mode gives it none."""
+
+    class AtMostOnce(IdempotencyMixin, Unprotected):
+        idempotency_policy = IdempotencyPolicy(mode=IdempotencyMode.AT_MOST_ONCE, endpoint="bench.AtMostOnce")
+
+    return AtMostOnce
 
 
 class FloorAtomic(View):
