@@ -401,7 +401,7 @@ class Settings:
     def resolve(self, policy: IdempotencyPolicy) -> ResolvedPolicy:
         """Fill the fields of ``policy`` that are None from the settings.
 
-        :raises ImproperlyConfigured: its retention exceeds MAX_RETENTION.
+        :raises ImproperlyConfigured: it contradicts a setting, as a retention above MAX_RETENTION does.
         """
         resolved: ResolvedPolicy | None = policy.derived.get(self)
         if resolved is None:

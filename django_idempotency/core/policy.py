@@ -176,10 +176,10 @@ class IdempotencyPolicy:
             values["require_uuid"] = False  # A provider chooses the ids of its events.
         values.update(self.set_fields())
         if values["mode"] is IdempotencyMode.AT_MOST_ONCE and self._needs_rollback(values.get("rollback_on_exception")):
-            if self.mode is not None:
+            if not self._needs_rollback(self.rollback_on_exception):
                 raise PolicyError(
                     "AT_MOST_ONCE mode cannot roll a view back, which the setting ROLLBACK_ON_EXCEPTION needs. Set "
-                    "rollback_on_exception=False beside the mode, or choose mode='atomic'."
+                    "rollback_on_exception=False in the policy, or choose mode='atomic'."
                 )
             values["mode"] = IdempotencyMode.ATOMIC
         if values["retention"] > max_retention:

@@ -102,7 +102,7 @@ class ViewProtector:
             self._subclasses[cls] = self._build_subclass(view)
         protected = inspect_view(rebuild_view(view.callback, cls, self._subclasses[cls]))
         if protected.outer_transactions:
-            raise TypeError("atomic() is around its dispatch(), where the protection must open the transaction.")
+            raise TypeError("atomic() is around its dispatch(), so the claim of a key could not commit.")
         if any(each.skips_decorator for each in protections_of([protected])):
             raise TypeError(_SKIPS_DECORATOR)
         return protected.callback
