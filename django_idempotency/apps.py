@@ -76,7 +76,9 @@ def _prepare_jobs() -> None:
     # The command `celery` has imported it by now. A web worker does not pay for that import.
     signals = sys.modules.get("celery.signals")
     if signals is not None and sys.modules["celery"].VERSION >= (5, 4):
-        signals.beat_init.connect(_lazy("celery_tasks.scheduling.add_jobs"), dispatch_uid="django_idempotency.add_jobs")
+        from .internals.celery_schedules import wrap_scheduler_setup
+
+        wrap_scheduler_setup(_lazy("celery_tasks.scheduling.add_jobs"))
         signals.worker_init.connect(_register_tasks)
 
 

@@ -4,11 +4,30 @@ In 5.4, the setting ``CELERY_BEAT_SCHEDULE`` hides ``app.conf.beat_schedule``. I
 The app must have loaded its configuration.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from celery.beat import Scheduler, Service
+
 Schedule = dict[str, dict[str, Any]]
+_get_scheduler = Service.get_scheduler
+
+
+def wrap_scheduler_setup(wrapper: Callable[..., Any]) -> None:
+    """Let ``wrapper`` make beat's scheduler. No signal comes after the project's imports and before that."""
+
+    def get_scheduler(service: Service, lazy: bool = False, **options: Any) -> Any:
+        make = partial(_get_scheduler, service, **options)
+        return make(lazy=True) if lazy else wrapper(make_scheduler=make)
+
+    Service.get_scheduler = get_scheduler
+
+
+def send_once(scheduler: Any, prefix: str) -> None:
+    """Send the tasks whose names have this prefix as Celery's own scheduler does, and not once for each tenant."""
+    plain, by_tenant = partial(Scheduler.apply_entry, scheduler), scheduler.apply_entry
+    scheduler.apply_entry = lambda entry, **kw: (plain if entry.task.startswith(prefix) else by_tenant)(entry, **kw)
 
 
 def read_assigned_schedule(app: Any) -> Schedule:

@@ -1,8 +1,16 @@
-"""Installing the app schedules its jobs. ``tests/programs/beat`` has the rows of django-celery-beat."""
+"""Installing the app schedules its jobs. ``tests/programs/beat`` has the schedulers of other packages."""
 
 import pytest
 
-from tests.support.processes.beats import JOBS, read_messages, run_beat, run_python, write_project
+from tests.support.processes.beats import (
+    BEAT,
+    JOBS,
+    WORKER_WITH_BEAT,
+    read_messages,
+    run_beat,
+    run_python,
+    write_project,
+)
 
 pytestmark = pytest.mark.wide
 
@@ -36,6 +44,22 @@ def test_a_project_without_a_schedule_gets_the_three_jobs_also_after_a_restart(t
 def test_the_jobs_run_once_beside_those_of_the_project(tmp_path, project):
     write_project(tmp_path, **project)
     assert run_beat(tmp_path) == [*JOBS, "shop.own"]
+
+
+def test_a_worker_with_a_beat_of_its_own_sends_the_jobs(tmp_path):
+    write_project(tmp_path, after=LATE.format("shop.own"))
+    assert run_beat(tmp_path, WORKER_WITH_BEAT) == [*JOBS, "shop.own"]
+
+
+def test_a_restart_of_beat_remembers_the_runs_of_the_jobs(tmp_path):
+    report = """
+@signals.beat_init.connect
+def report(sender, **_):
+    os.write(1, f"runs: {[entry.total_run_count for entry in sender.scheduler.schedule.values()]}".encode())
+"""
+    write_project(tmp_path, after=report)
+    assert run_beat(tmp_path) == JOBS
+    assert "runs: [1, 1, 1]" in run_python(tmp_path, *BEAT)
 
 
 def test_a_beat_that_imports_celery_after_the_setup_of_django_sends_the_jobs(tmp_path):

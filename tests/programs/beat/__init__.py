@@ -1,1 +1,1 @@
-"""django-celery-beat, which does not allow the newest Django, and so has an environment of its own."""
+"""The schedulers of other packages. They need a tox environment, since one does not allow the newest Django."""

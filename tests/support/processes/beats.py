@@ -11,6 +11,7 @@ import django_idempotency
 JOBS = [f"django_idempotency.tasks.{name}" for name in ("make_partitions", "prune", "sweep")]
 
 BEAT = ("-m", "celery", "-A", "project", "beat", "--scheduler=project:Hurried")
+WORKER_WITH_BEAT = ("-m", "celery", "-A", "project", "worker", "-B", "--pool=solo", "--scheduler=project:Hurried")
 
 _SETTINGS = """
 from django_idempotency.schedules import beat_schedule
@@ -24,6 +25,7 @@ CELERY_RESULT_EXPIRES = None
 
 _APP = """
 import json
+import os
 from datetime import timedelta
 
 from celery import Celery, signals
@@ -34,15 +36,26 @@ app.config_from_object("django.conf:settings", namespace="CELERY")
 
 
 @signals.before_task_publish.connect
-def note_message(sender, routing_key, **_):
+def note_message(sender, routing_key, headers, **_):
+    schema = [headers["_schema_name"]] if "_schema_name" in headers else []
     with open("sent", "a") as file:
-        print(json.dumps([sender, routing_key]), file=file)
+        print(json.dumps([sender, routing_key, *schema]), file=file)
+
+
+@signals.worker_ready.connect
+def end_with_beat(sender, **_):
+    if beat := sender.controller.beat:
+        beat.join()
+        os._exit(beat.exitcode)
 
 
 class Hurry:
-    def tick(self):
+    def turn_back(self):
         for entry in self.schedule.values():
             entry.last_run_at -= timedelta(days=2)
+
+    def tick(self):
+        self.turn_back()
         for _ in range(2 * len(self.schedule)):
             super().tick()
         raise SystemExit
@@ -80,7 +93,7 @@ def run_python(folder, *arguments):
 
 
 def read_messages(folder, arguments=BEAT):
-    """Run beat, and return the task and the queue of each message that it sends."""
+    """Run beat, and return the task and the queue of each message that it sends, and its schema if it has one."""
     sent = folder / "sent"
     sent.write_text("")
     run_python(folder, *arguments)
@@ -88,4 +101,4 @@ def read_messages(folder, arguments=BEAT):
 
 
 def run_beat(folder, arguments=BEAT):
-    return [task for task, _queue in read_messages(folder, arguments)]
+    return [task for task, *_ in read_messages(folder, arguments)]
