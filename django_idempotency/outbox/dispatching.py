@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from django.db import connections
 
 from ..core.contexts import contextmanager
-from ..core.errors import OutcomeUnknown
+from ..core.errors import LoggableError, OutcomeUnknown
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage.standbys import require_replicated
@@ -101,7 +101,8 @@ class Dispatcher:
 def keep(alias: str, row: StagedTask, error: Exception) -> None:
     """Leave a task to a later sweep. By then, its broker may be back, or a deployment may have brought its secret."""
     reason = describe_failure(error)
-    logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
+    advice = f": {error}" if isinstance(error, LoggableError) else ""
+    logger.warning("The task %s (%s) was not sent, and is kept: %s%s", row.name, row.pk, reason, advice)
     staged_tasks.postpone(alias, row, reason)
 
 
