@@ -49,11 +49,3 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
     eventually(lambda: all(map(invoices.written, range(1, 5))), "all have an effect")
     assert [invoices.written(order) for order in range(5)] == [0, 1, 1, 1, 1]
     eventually(lambda: not StagedTask.objects.exists(), "the worker has reported on all")
-
-
-def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed_on_server, broker):
-    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.sites.celery_settings", "DATABASE_URL": url_of_tests()}
-    hurried = "import django_idempotency.outbox.sending as s; s._FOREGROUND_SECONDS = 0; place("
-    code = PLACE.format(1).replace("place(", hurried)
-    subprocess.run([sys.executable, "-c", code], env=os.environ | broker.environment | environment, check=True)
-    assert StagedTask.objects.get().expected_at is not None  # It is sent, and waits for its report.

@@ -5,7 +5,6 @@ import time
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import partial
-from threading import Event
 from types import SimpleNamespace
 from uuid import uuid4
 
@@ -169,19 +168,10 @@ def test_a_base_class_with_build_before_commit_attaches_the_context_of_the_reque
     assert [each.headers["tenant"] for each in receive(task)] == ["acme"]
 
 
-def test_200_tasks_go_out_without_a_sweep_and_the_commit_does_not_wait_for_all(make_task, monkeypatch):
-    task, answered, publish = make_task(), Event(), celery_messages.publish
-
-    def publish_last_after_the_response(producer, publication, timeout):
-        assert publication["headers"]["id"] != ids[-1] or answered.wait(20)
-        publish(producer, publication, timeout)
-
-    monkeypatch.setattr(celery_messages, "publish", publish_last_after_the_response)
-    monkeypatch.setattr(sending, "_FOREGROUND_SECONDS", 0.001)  # No machine sends all of them in this time.
+def test_200_tasks_go_out_without_a_sweep(make_task):
+    task = make_task()
     with transaction.atomic():
         ids = [stage(task, number) for number in range(200)]
-    answered.set()
-    sending._background().wait(60)
     assert sorted(each.headers["id"] for each in receive(task)) == sorted(ids)
     assert not StagedTask.objects.exists()
 

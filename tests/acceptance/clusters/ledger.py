@@ -215,7 +215,7 @@ def upkeep():
 
 
 def outbox():
-    staged_tasks.add("default", StagedTask(id=uuid4(), kind="celery", name="mail", message=b""))
+    staged_tasks.add("default", [StagedTask(id=uuid4(), kind="celery", name="mail", message=b"")])
     return [task.name for task in eventually(lambda: staged_tasks.take_due("default"))]
 
 

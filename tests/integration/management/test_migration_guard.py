@@ -37,7 +37,7 @@ def migrate(alias, *arguments):
 
 
 def stage_task(alias):
-    staged_tasks.add(alias, StagedTask(id=uuid4(), kind="celery", name="receipt", message=b"{}"))
+    staged_tasks.add(alias, [StagedTask(id=uuid4(), kind="celery", name="receipt", message=b"{}")])
 
 
 def list_applied(alias):

@@ -77,7 +77,7 @@ def test_a_sweep_with_only_keys_in_review_names_the_way_out(outside):
 
 def test_a_sweep_tells_of_a_task_that_waits_for_its_next_attempt():
     task = StagedTask(id=uuid4(), kind="celery", name="receipt", message=b"{}")
-    staged_tasks.add("default", task)
+    staged_tasks.add("default", [task])
     staged_tasks.postpone("default", task, "BrokerUnreachable")
     assert sweep()[-1] == "default: 1 task unsent. A later sweep tries again."
 

@@ -112,7 +112,6 @@ def test_the_message_of_an_idempotent_task_is_built_where_it_is_staged(request):
         for name in ("north", "south"):
             user.set(name)
             stage(idempotent, name)
-    sending._background().wait(30)
     assert [each.headers["user"] for each in receive()] == ["north", "south"]
 
 
@@ -146,13 +145,6 @@ def test_the_caller_takes_no_lock_for_a_task_that_a_sweeper_has():
     staged_tasks.take_due("default")
     hook()
     assert not locks
-
-
-def test_the_background_thread_may_take_a_task_that_was_built_after_the_commit(monkeypatch):
-    monkeypatch.setattr(sending, "_FOREGROUND_SECONDS", 0)
-    stage(locking, 1)
-    sending._background().wait(30)
-    assert [each.headers["user"] for each in receive()] == ["ann"]
 
 
 def test_a_call_that_a_base_class_puts_off_reaches_the_broker():

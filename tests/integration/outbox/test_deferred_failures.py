@@ -1,4 +1,4 @@
-"""A held task, when the sender dies or the broker fails: a plain one is never sent twice, and none is lost unseen."""
+"""A deferred task, when the sender dies or the broker fails: a plain one is never sent twice, and none lost unseen."""
 
 import socket
 from dataclasses import replace
@@ -9,15 +9,18 @@ from uuid import uuid4
 
 import pytest
 from celery import Celery
+from celery.contrib.django.task import DjangoTask
 from django.contrib.auth.models import Group
-from django.db import connection
+from django.db import connection, transaction
+from django.test import override_settings
 from django.urls import reverse
 from django.utils import timezone
 
 from django_idempotency import IdempotencyMode, failpoints
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import sending
+from django_idempotency.outbox import dispatching
+from django_idempotency.outbox.dispatching import Dispatcher
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.outbox.sending_deferred import send_once
 from django_idempotency.outbox.stored_messages import read_message
@@ -48,7 +51,7 @@ def sweep():
 def declare_once(shop, key="{text}"):
     def work(text): ...
 
-    return shop.app.task(shared=False)(once(key=key, name=f"tests.held.{uuid4()}")(work))
+    return shop.app.task(shared=False)(once(key=key, name=f"tests.deferred.{uuid4()}")(work))
 
 
 def test_the_sweeper_sends_a_task_whose_sender_has_died_after_the_commit(shop):
@@ -80,19 +83,29 @@ def test_a_person_can_have_a_task_in_doubt_sent(shop):
     assert shop.sent == ["a"]
 
 
-def test_a_held_message_is_encrypted_and_listed_if_its_secret_is_gone(shop, settings, caplog):
+def test_a_deferred_message_is_encrypted_and_kept_if_its_secret_is_gone(shop, settings, caplog):
     post_and_fail(shop, "before_hooks", lambda: shop.notify.delay("reset-token"))
     assert b"reset-token" not in bytes(StagedTask.objects.get().message)
     old, settings.SECRET_KEY = settings.SECRET_KEY, "n" * 50
     sweep()
-    row = StagedTask.objects.get()
-    assert (shop.sent, row.due_at.year > timezone.now().year + 1, "secret" in row.last_error) == ([], True, True)
+    assert (shop.sent, "MissingSecret" in StagedTask.objects.get().last_error) == ([], True)
     assert "SECRET_KEY_FALLBACKS" in caplog.text
 
     settings.SECRET_KEY_FALLBACKS = [old]
-    StagedTask.objects.update(due_at=timezone.now())
     sweep()
     assert shop.sent == ["reset-token"]
+
+
+@pytest.mark.wide
+def test_a_message_under_a_new_secret_outlasts_an_old_sweeper_and_is_sent_by_a_new_one(shop, settings):
+    old = settings.SECRET_KEY
+    settings.SECRET_KEY, settings.SECRET_KEY_FALLBACKS = "n" * 50, [old]
+    post_and_fail(shop, "before_hooks")
+    with override_settings(SECRET_KEY=old, SECRET_KEY_FALLBACKS=[]):
+        sweep()
+    assert shop.sent == []
+    sweep()
+    assert (shop.sent, StagedTask.objects.count()) == (["a"], 0)
 
 
 def test_a_task_under_once_is_sent_again_with_the_same_id(shop):
@@ -131,7 +144,7 @@ def test_of_two_senders_that_have_read_a_row_only_one_sends(shop):
     failpoints.arm("after_sent:raise")
     with pytest.raises(failpoints.FailpointReached):
         send_due("default")
-    sending.send_committed(sending.Sender("default"), late, read_message(late))
+    send_once(Dispatcher("default", has_client=True), late, read_message(late))
     assert shop.sent == ["a"]
 
 
@@ -161,6 +174,34 @@ def test_a_broker_that_is_down_loses_nothing_also_after_it_has_moved(shop, is_al
     assert (shop.sent, StagedTask.objects.count()) == (["a"], 0)
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+@pytest.mark.parametrize(
+    "send",
+    [lambda task: task.delay_on_commit("a"), lambda task: transaction.on_commit(lambda: task.delay("a"))],
+    ids=["delay_on_commit", "delay in a hook"],
+)
+def test_a_task_of_a_hook_is_stored_while_the_broker_is_down_and_sent_later(shop, send, mode):
+    pytest.importorskip("redis")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"redis://127.0.0.1:{closed.getsockname()[1]}"
+        with Celery(str(uuid4()), broker=url, set_as_current=False, fixups=[]) as down:
+            down.conf.task_default_queue = shop.app.main
+            task = down.task(shop.notify.run, name="shop.notify", base=DjangoTask, shared=False)
+            assert shop.post(lambda: (shop.write(), send(task)), mode=mode).status_code == 201
+            down.conf.broker_url = "memory://"
+            sweep()
+    assert (shop.sent, StagedTask.objects.count()) == (["a"], 0)
+
+
+@pytest.mark.wide
+def test_twenty_messages_of_a_megabyte_are_stored_although_one_packet_of_mariadb_is_smaller(shop):
+    texts = [f"{number:<1000000}" for number in range(20)]
+    assert shop.post(lambda: (shop.write(), [shop.notify.delay(text) for text in texts])).status_code == 201
+    assert ([int(text) for text in shop.sent], StagedTask.objects.count()) == ([*range(20)], 0)
+
+
 def test_a_task_that_cannot_be_stored_fails_its_request_and_frees_the_key(shop, caplog):
     def rename(old, new):
         with connection.cursor() as cursor:
@@ -179,12 +220,13 @@ def test_a_task_that_cannot_be_stored_fails_its_request_and_frees_the_key(shop, 
     assert (post().status_code, shop.sent) == (201, ["a"])
 
 
-def test_a_confirmation_that_comes_after_the_response_leaves_nothing_in_doubt(shop):
+def test_a_confirmation_that_comes_after_the_response_leaves_nothing_in_doubt(shop, monkeypatch):
     post_and_fail(shop, "before_hooks")
     row, may_send = StagedTask.objects.get(), Event()
     message = read_message(row)
     slow = replace(message, connect=lambda _: None, send=lambda producers: may_send.wait() and message.send(producers))
-    error = send_once(ConfirmedTasks("default"), row, slow, 0.5)
+    monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 0.5)
+    error = send_once(Dispatcher("default", has_client=True), row, slow)
     may_send.set()
     assert error is not None
     eventually(lambda: not StagedTask.objects.exists(), "the sending thread deletes the row")

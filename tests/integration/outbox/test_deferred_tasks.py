@@ -7,6 +7,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from celery import chain, chord, group
 from celery.exceptions import Ignore, Retry, TimeoutError as ResultTimeout
+from celery.result import ResultSet
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connection, transaction
 from django.db.models.signals import post_save
@@ -64,12 +65,12 @@ def test_a_task_after_a_write_is_sent_after_the_commit(shop, way, protocol, capl
     assert not [record for record in caplog.records if record.levelname in ("WARNING", "ERROR")]
 
 
-def test_a_held_message_has_the_id_and_the_arguments_of_its_call(shop):
+def test_a_deferred_message_has_the_id_and_the_arguments_of_its_call(shop):
     items, results = ["as called"], []
     sent_in_view(shop, lambda: (results.append(shop.notify.delay(items)), items.clear()))
     shop.notify.apply_async((["as called"],), task_id=results[0].id)
-    held, plain = shop.messages
-    assert (held.headers, held.payload) == (plain.headers, plain.payload)
+    deferred, plain = shop.messages
+    assert (deferred.headers, deferred.payload) == (plain.headers, plain.payload)
 
 
 def test_arguments_that_cannot_be_serialized_fail_at_the_call(shop):
@@ -154,6 +155,34 @@ def test_a_task_of_get_or_create_is_dropped_with_its_row(shop):
     assert (shop.sent, Group.objects.count()) == ([], 0)
 
 
+@MODES
+def test_a_task_of_the_block_that_creates_a_missing_row_is_dropped_with_that_row(shop, mode):
+    def find_or_create():
+        try:
+            Group.objects.get(name="new")
+        except Group.DoesNotExist:
+            shop.notify.delay(Group.objects.create(name="new").pk)
+
+    for status in 500, 201:
+        shop.post(find_or_create, status=status, key="k", mode=mode)
+    assert shop.sent == [Group.objects.get().pk]
+
+
+@pytest.mark.wide
+def test_a_missing_row_inside_another_except_block_leaves_its_task_an_alert(shop):
+    def act():
+        try:
+            {}["missing"]
+        except LookupError:
+            try:
+                Group.objects.get(name="missing")
+            except Group.DoesNotExist:
+                shop.notify.delay("alert")
+
+    sent_in_view(shop, act, status=500)
+    assert shop.sent == ["alert"]
+
+
 class CrashAlert(MiddlewareMixin):
     shop = None
 
@@ -190,7 +219,7 @@ def test_in_a_broken_transaction_only_the_task_of_an_except_block_is_sent(shop):
 
 
 def test_a_task_of_an_except_block_survives_the_rollback_of_the_caller_of_a_function(shop):
-    @once(key=lambda: "k", name="tests.held.alerting")
+    @once(key=lambda: "k", name="tests.deferred.alerting")
     def work():
         shop.write()
         alert(shop, raises=True)
@@ -201,7 +230,7 @@ def test_a_task_of_an_except_block_survives_the_rollback_of_the_caller_of_a_func
 
 
 def test_an_except_block_around_a_whole_function_does_not_save_its_task(shop):
-    @once(key=lambda: "k", name="tests.held.compensating")
+    @once(key=lambda: "k", name="tests.deferred.compensating")
     def compensate():
         shop.write()
         shop.notify.delay("dropped")
@@ -216,14 +245,14 @@ def test_an_except_block_around_a_whole_function_does_not_save_its_task(shop):
 
 
 def test_a_function_that_joins_a_transaction_leaves_its_task_to_that_commit(shop):
-    work = once(key="{text}", name="tests.held.joining")(lambda text: shop.notify.delay(text) and None)
+    work = once(key="{text}", name="tests.deferred.joining")(lambda text: shop.notify.delay(text) and None)
     assert sent_in_view(shop, lambda: work("in a view")) == []
     sent_in_view(shop, lambda: work("dropped"), status=500)
     assert shop.sent == ["in a view"]
 
 
 def test_a_function_in_the_block_of_a_caller_without_a_key_stores_its_task_there(shop):
-    @once(key=lambda: "k", name="tests.held.joined")
+    @once(key=lambda: "k", name="tests.deferred.joined")
     def work():
         shop.write()
         shop.notify.delay("a")
@@ -234,7 +263,7 @@ def test_a_function_in_the_block_of_a_caller_without_a_key_stores_its_task_there
     assert (shop.sent, StagedTask.objects.count()) == (["a"], 0)
 
 
-def test_each_phase_holds_its_tasks_and_those_between_phases_go_at_once(shop):
+def test_each_phase_defers_its_tasks_and_those_between_phases_go_at_once(shop):
     seen = []
 
     def phase(text):
@@ -247,7 +276,7 @@ def test_each_phase_holds_its_tasks_and_those_between_phases_go_at_once(shop):
         alert(shop, raises=True)
 
     @once(key=lambda: "k")
-    @operation("tests.held.phases")
+    @operation("tests.deferred.phases")
     def work(op):
         op.phase("first", lambda: phase("first"))
         shop.notify.delay("between")
@@ -260,7 +289,7 @@ def test_each_phase_holds_its_tasks_and_those_between_phases_go_at_once(shop):
     assert shop.sent == ["first", "between", "alert", "last"]
 
 
-def test_a_task_that_an_event_loop_sends_is_held(shop, rf):
+def test_a_task_that_an_event_loop_sends_is_deferred(shop, rf):
     seen = []
 
     @idempotent_view(scope=lambda request: "ann", endpoint="shop.pay")
@@ -287,26 +316,29 @@ def test_the_retry_of_a_refusal_does_not_send_its_task_again(shop, act):
     assert shop.sent == ["alert"]
 
 
-def test_a_task_in_a_hook_is_not_stored(shop):
+def test_a_task_in_a_hook_is_sent_at_once_or_after_the_commit_of_a_block_of_that_hook(shop):
     def send():
-        with transaction.atomic():
-            shop.write()
-            shop.notify.delay("a")
-            seen.extend(shop.sent)
+        shop.notify.delay("a")
+        for text in "b", "dropped":
+            with transaction.atomic():
+                shop.write()
+                shop.notify.delay(text)
+                seen.append(shop.sent)
+                transaction.set_rollback(text == "dropped")
 
     seen = []
     sent_in_view(shop, lambda: transaction.on_commit(send))
-    assert seen == shop.sent == ["a"]
+    assert (seen, shop.sent, StagedTask.objects.count()) == ([["a"], ["a", "b"]], ["a", "b"], 0)
 
 
 def test_send_at_once_concerns_only_its_block(shop):
     def act():
         with send_at_once():
             shop.notify.delay("at once")
-        shop.notify.delay("held")
+        shop.notify.delay("deferred")
 
     assert sent_in_view(shop, act) == ["at once"]
-    assert shop.sent == ["at once", "held"]
+    assert shop.sent == ["at once", "deferred"]
 
 
 def test_a_task_on_a_connection_to_another_broker_goes_at_once(shop):
@@ -325,7 +357,7 @@ def test_a_task_on_a_connection_to_another_broker_goes_at_once(shop):
 )
 def test_a_retry_or_a_replacement_survives_the_rollback_of_its_function(shop, act, raised, expected):
     @shop.app.task(bind=True, shared=False)
-    @once(key="{text}", name=f"tests.held.{shop.app.main}")
+    @once(key="{text}", name=f"tests.deferred.{shop.app.main}")
     def work(self, text):
         shop.write()
         act(self, shop.notify)
@@ -343,7 +375,7 @@ def test_only_the_task_whose_result_the_view_waits_for_goes_at_once(shop, way, s
 
     def act():
         result = send(shop.notify)
-        shop.notify.delay("other")
+        shop.app.send_task("shop.other", ["other"])
         with pytest.raises(ResultTimeout):
             result.get(timeout=0.01, interval=0.01)
 
@@ -361,7 +393,39 @@ def test_a_view_that_polls_a_state_gets_its_task_sent(shop):
     assert sent_in_view(shop, poll) == shop.sent == ["a"]
 
 
-def test_a_view_that_reports_a_state_leaves_its_task_held(shop):
+def get_first(shop):
+    results = [shop.notify.delay(number) for number in range(6)]
+    with pytest.raises(ResultTimeout):
+        results[0].get(timeout=0.01, interval=0.01)
+
+
+def poll_until_sent(shop, results):
+    deadline = time.monotonic() + 30
+    while not shop.sent and time.monotonic() < deadline:
+        results.ready()
+
+
+def poll_set(shop):
+    poll_until_sent(shop, ResultSet([shop.notify.delay(number) for number in range(6)], app=shop.app))
+
+
+def poll_group(shop):
+    tasks = [shop.app.signature(f"shop.step{number}", [number]) for number in range(6)]
+    poll_until_sent(shop, group(tasks, app=shop.app).delay())
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("wait", [get_first, poll_set, poll_group])
+def test_waiting_for_one_of_six_tasks_sends_all_six_and_no_unrelated_one(shop, wait):
+    def act():
+        shop.app.send_task("shop.other", ["unrelated"])
+        wait(shop)
+
+    assert sent_in_view(shop, act) == [*range(6)]
+    assert shop.sent == [*range(6), "unrelated"]
+
+
+def test_a_view_that_reports_a_state_leaves_its_task_deferred(shop):
     def report():
         result = shop.notify.delay("a")
         assert (result.state, result.ready()) == ("PENDING", False)

@@ -13,6 +13,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import Unroutable, celery_brokers, sending, stage
 from django_idempotency.outbox.commit_hooks import TaskHook, find_dispatcher
+from django_idempotency.outbox.dispatching import Dispatcher
 from django_idempotency.outbox.errors import BrokerUnreachable
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.tasks import IdempotentTask
@@ -38,7 +39,7 @@ def shop(celery_shop, monkeypatch):
     return celery_shop
 
 
-def hold(shop, number):
+def defer(shop, number):
     shop.notify.delay(number)
 
 
@@ -51,7 +52,7 @@ def stage_resent(shop, number):
 
 
 def alternate(shop, number):
-    (hold, stage_plain, stage_resent)[number % 3](shop, number)
+    (defer, stage_plain, stage_resent)[number % 3](shop, number)
 
 
 def post(shop, start, numbers, **options):
@@ -76,7 +77,7 @@ def before_publishing(shop, monkeypatch, act):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="reads the trace of libpq")
-@pytest.mark.parametrize(("start", "further"), [(hold, 9), (stage_resent, 9), (stage_plain, 18), (alternate, 15)])
+@pytest.mark.parametrize(("start", "further"), [(defer, 9), (stage_resent, 9), (stage_plain, 18), (alternate, 15)])
 def test_each_further_task_takes_one_round_trip_or_two_if_a_crash_could_repeat_it(shop, start, further):
     def count_round_trips(number):
         with Wire(connection) as wire:
@@ -104,11 +105,11 @@ def test_without_a_key_each_further_staged_task_takes_as_few_statements(shop, st
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="the others cannot delete and update in one statement")
-@pytest.mark.parametrize(("start", "further"), [(hold, 9), (stage_plain, 0), (stage_resent, 0)])
+@pytest.mark.parametrize(("start", "further"), [(defer, 9), (stage_plain, 0), (stage_resent, 0)])
 def test_a_sweep_takes_at_most_one_statement_for_each_further_task(shop, start, further):
     def count_for(number):
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(sending, "_avoided_until", {shop.app: float("inf")})
+            patch.setattr(TaskHook, "run", lambda *_, **__: None)  # as if the process had died after its COMMIT
             post(shop, start, range(number))
         StagedTask.objects.filter(expected_at=None).update(due_at="2000-01-01T00:00Z")
         return count_statements(lambda: send_due("default"))
@@ -132,7 +133,7 @@ def test_each_task_is_expected_after_its_own_countdown_unless_its_worker_has_rep
     assert {round((row.resend_at - row.expected_at).total_seconds()) for row in rows} == {300}
 
 
-@pytest.mark.parametrize("start", [hold, stage_plain])
+@pytest.mark.parametrize("start", [defer, stage_plain])
 @pytest.mark.parametrize("dropped", [{0}, {1}, {3}, {2, 3}, {1, 3}], ids=str)
 def test_the_tasks_that_a_savepoint_drops_leave_no_row_of_the_others_behind(shop, start, dropped):
     def start_in_block(shop, number):
@@ -145,7 +146,7 @@ def test_the_tasks_that_a_savepoint_drops_leave_no_row_of_the_others_behind(shop
     assert (shop.sent, StagedTask.objects.count()) == (sorted({0, 1, 2, 3} - dropped), 0)
 
 
-@pytest.mark.parametrize("start", [hold, stage_plain])
+@pytest.mark.parametrize("start", [defer, stage_plain])
 def test_the_last_task_that_commits_is_recorded_if_a_block_with_several_is_rolled_back(shop, start):
     def act():
         start(shop, 0)
@@ -163,8 +164,8 @@ def test_the_tasks_of_an_except_block_leave_no_row_after_a_rollback(shop):
         try:
             {}["missing"]
         except LookupError:
-            hold(shop, number)
-        hold(shop, "dropped")
+            defer(shop, number)
+        defer(shop, "dropped")
 
     post(shop, alert_and_go_on, range(3), status=500)
     assert (shop.sent, StagedTask.objects.count()) == ([0, 1, 2], 0)
@@ -177,7 +178,7 @@ def test_the_tasks_of_a_refusal_share_the_fate_of_its_writes(shop, status, sent)
     assert (shop.sent, StagedTask.objects.filter(expected_at=None).count()) == (sent, 0)
 
 
-@pytest.mark.parametrize("start", [hold, stage_plain])
+@pytest.mark.parametrize("start", [defer, stage_plain])
 def test_a_hook_of_the_project_keeps_its_place_and_finds_the_tasks_before_it_recorded(shop, start):
     def start_and_look(shop, number):
         start(shop, number)
@@ -189,9 +190,9 @@ def test_a_hook_of_the_project_keeps_its_place_and_finds_the_tasks_before_it_rec
     assert (seen, shop.sent) == ([([0, 1], 2)], [0, 1, 2, 3])
 
 
-def test_a_task_does_not_share_the_sender_of_another_database():
+def test_a_task_does_not_share_the_dispatcher_of_another_database():
     with transaction.atomic():
-        TaskHook(sending.Sender("other")).register(connection)  # as after defer_hooks()
+        TaskHook(Dispatcher("other", has_client=True)).register(connection)  # as after defer_hooks()
         assert find_dispatcher(connection).alias == "default"
         transaction.set_rollback(True)
 
@@ -207,8 +208,8 @@ def test_an_eager_task_that_ends_the_hooks_leaves_those_before_it_recorded(shop,
 @pytest.mark.parametrize(
     ("start", "error", "in_the_end", "listed"),
     [
-        (hold, Unroutable, [0, 2, 3, 1], 0),
-        (hold, ConnectionError, [0, 2, 3], 1),
+        (defer, Unroutable, [0, 2, 3, 1], 0),
+        (defer, ConnectionError, [0, 2, 3], 1),
         (stage_plain, Unroutable, [0, 2, 3, 1], 0),
     ],
 )
@@ -227,7 +228,7 @@ def test_a_message_that_fails_among_others_leaves_only_its_own_row(shop, monkeyp
     assert (shop.sent, StagedTask.objects.count()) == (in_the_end, listed)
 
 
-def test_a_broker_that_goes_down_among_held_tasks_leaves_none_in_doubt(shop, monkeypatch):
+def test_a_broker_that_goes_down_among_deferred_tasks_leaves_none_in_doubt(shop, monkeypatch):
     def connect_twice(app, producers):
         if len(shop.sent) >= 2:
             raise BrokerUnreachable
@@ -236,18 +237,18 @@ def test_a_broker_that_goes_down_among_held_tasks_leaves_none_in_doubt(shop, mon
     connect = celery_brokers.require_connection
     with monkeypatch.context() as patch:
         patch.setattr(celery_brokers, "require_connection", connect_twice)
-        post(shop, hold, range(4))
+        post(shop, defer, range(4))
     assert (shop.sent, [row.kind for row in StagedTask.objects.all()]) == ([0, 1], ["celery-held"] * 2)
     sweep()
     assert (sorted(shop.sent), StagedTask.objects.count()) == ([0, 1, 2, 3], 0)
 
 
-def test_a_held_task_that_a_sweeper_takes_meanwhile_is_not_sent_with_the_others(shop, monkeypatch):
+def test_a_deferred_task_that_a_sweeper_takes_meanwhile_is_not_sent_with_the_others(shop, monkeypatch):
     def take_the_rest():
         StagedTask.objects.update(kind="celery-taken")
 
     before_publishing(shop, monkeypatch, take_the_rest)
-    post(shop, hold, range(3))
+    post(shop, defer, range(3))
     assert (shop.sent, StagedTask.objects.count()) == ([0], 2)
 
 
@@ -262,8 +263,8 @@ def test_the_row_of_a_staged_plain_task_is_gone_before_the_next_task_is_sent(sho
     assert rows == [3, 2, 1]
 
 
-@pytest.mark.parametrize("start", [hold, alternate])
-def test_a_kill_at_each_point_repeats_no_held_task_and_leaves_at_most_one_in_doubt(shop, monkeypatch, start):
+@pytest.mark.parametrize("start", [defer, alternate])
+def test_a_kill_at_each_point_repeats_no_deferred_task_and_leaves_at_most_one_in_doubt(shop, monkeypatch, start):
     """The process dies before one of the statements and messages that follow its COMMIT, and does nothing after it."""
 
     def step(error):
@@ -290,11 +291,11 @@ def test_a_kill_at_each_point_repeats_no_held_task_and_leaves_at_most_one_in_dou
             shop.post(act)
         has_survived = steps_left.pop() >= 0
         sweep()
-        held = [number for number in numbers if start is hold or number % 3 == 0]
+        deferred = [number for number in numbers if start is defer or number % 3 == 0]
         unsent = set(numbers) - set(shop.sent)
         listed = StagedTask.objects.filter(last_error__startswith="It may have been sent")
-        assert all(shop.sent.count(number) <= 1 for number in held)
-        assert unsent <= set(held)
+        assert all(shop.sent.count(number) <= 1 for number in deferred)
+        assert unsent <= set(deferred)
         assert len(unsent) <= listed.count() <= 1
         StagedTask.objects.all().delete()
         if has_survived:

@@ -268,33 +268,14 @@ def test_an_eager_sweeper_keeps_a_message_for_a_broker():
     assert send_due("default") == {"tasks_kept": 1}
 
 
-def test_the_background_thread_takes_only_its_own_tasks_that_no_sweeper_has():
+def test_a_process_takes_only_its_own_tasks_that_no_sweeper_has():
     swept = leave("swept")
     staged_tasks.take_due("default")
     with transaction.atomic():
         own, _ = stage(note, "own"), stage(note, "of another process")
         connection.run_on_commit.clear()
-    assert [str(row.pk) for row in staged_tasks.take_due("default", own=[swept, own])] == [own]
-
-
-@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="SQLite has no locks of rows")
-def test_a_sweep_sends_the_tasks_of_a_process_that_is_frozen_while_it_takes_them(crowd):
-    def sweep_later():
-        with transaction.atomic():
-            StagedTask.objects.select_for_update(nowait=True).get()
-        let_time_pass()
-        return send_due("default")
-
-    def freeze(execute, sql, *arguments):
-        result = execute(sql, *arguments)
-        if sql.startswith("UPDATE"):
-            assert crowd.start(sweep_later).result(30) == {"tasks_sent": 1}
-        return result
-
-    staged_id = leave("a")
-    with connection.execute_wrapper(freeze):
-        assert staged_tasks.take_due("default", own=[staged_id]) == []
-    assert delivered == [("a", staged_id)]
+    assert [staged_tasks.take_own("default", StagedTask(id=each)) for each in (swept, own)] == [False, True]
+    assert StagedTask.objects.filter(due_at__lte=staged_tasks._in(30)).count() == 1
 
 
 @pytest.mark.parametrize("zone", ["Asia/Tokyo", "America/Chicago"])
@@ -303,5 +284,5 @@ def test_without_use_tz_a_process_hides_its_own_tasks_for_a_minute(settings, zon
     with transaction.atomic():
         staged_id = stage(note, "a")
         connection.run_on_commit.clear()
-    assert len(staged_tasks.take_due("default", own=[staged_id])) == 1
+    assert staged_tasks.take_own("default", StagedTask(id=staged_id))
     assert StagedTask.objects.filter(due_at__range=(staged_tasks._in(0), staged_tasks._in(60))).exists()

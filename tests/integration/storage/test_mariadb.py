@@ -539,7 +539,7 @@ def test_endpoints_are_counted_under_their_exact_names(keys):
 def test_sending_staged_tasks_does_not_wait_for_a_request_that_stages_another(backend, keys, rival):
     def stage(alias):
         task = StagedTask(id=uuid4(), kind="celery", name="mail", message=b"x" * 300_000)
-        staged_tasks.add(alias, task)
+        staged_tasks.add(alias, [task])
         return task
 
     backend.laboratory.do("SET innodb_lock_wait_timeout = 1", alias=keys.alias)

@@ -59,7 +59,7 @@ def test_recording_a_message_does_not_subscribe_to_its_result(ignored, monkeypat
     task = bound_task(task_ignore_result=ignored)
     monkeypatch.setattr(task.app.backend, "on_task_call", lambda *_: pytest.fail("It has subscribed."))
     recorder = RecordingProducer(task)
-    recorder.apply_async((), {}, {})
+    recorder.record(task.apply_async, (), {}, {})
     assert recorder.published[0]["headers"]["ignore_result"] is ignored
     assert not recorder.connection.connected
 
@@ -90,7 +90,8 @@ def test_a_queue_is_restored_with_its_arguments_and_bindings():
 @pytest.mark.parametrize(("late", "left"), [(0.1, 60), (45, 15), (600, 1)])
 def test_the_delay_for_a_quorum_queue_is_shortened_by_the_time_that_has_passed(late, left):
     queue = Queue("celery", Exchange("shop", "topic"), "shop.mail", queue_arguments={"x-queue-type": "quorum"})
-    recorder = RecordingProducer(bound_task(broker_url="amqp://127.0.0.1", task_queues=[queue]))
-    recorder.apply_async((), {}, {"countdown": 60})
+    task = bound_task(broker_url="amqp://127.0.0.1", task_queues=[queue])
+    recorder = RecordingProducer(task)
+    recorder.record(task.apply_async, (), {}, {"countdown": 60})
     [sent] = recorder.published
     assert shorten_delay(sent["exchange"].name, sent["routing_key"], late) == calculate_routing_key(left, "shop.mail")

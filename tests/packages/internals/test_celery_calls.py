@@ -1,7 +1,13 @@
 import pytest
 from celery import Celery, chord, group
 
-from django_idempotency.internals.celery_calls import find_followers, find_task_ids, list_apps, record_call
+from django_idempotency.internals.celery_calls import (
+    describe_broker,
+    find_followers,
+    find_task_ids,
+    list_apps,
+    record_call,
+)
 from tests.support.processes.interpreters import python
 
 pytestmark = pytest.mark.wide
@@ -13,6 +19,15 @@ def make_app(**configuration):
 
 def record(app, **options):
     return record_call(app, lambda **all_options: app.send_task("bill", [1], **all_options), options)
+
+
+def test_the_broker_of_an_app_is_described_by_one_connection_that_is_never_opened():
+    app = make_app()
+    app.conf.update(broker_write_url="memory://writing/", broker_transport_options={"global_keyprefix": "shop:"})
+    described = describe_broker(app)
+    app.send_task("bill", queue="described")
+    assert (described.hostname, described.transport_options["global_keyprefix"]) == ("writing", "shop:")
+    assert (describe_broker(app) is described, described.connected) == (True, False)
 
 
 def test_a_call_is_recorded_without_a_subscription_to_its_result():

@@ -4,13 +4,14 @@ import select
 import socket
 import socketserver
 import threading
+import time
 from contextlib import suppress
 from urllib.parse import urlsplit
 
 
 class BrokerProxy(socketserver.ThreadingTCPServer):
     fault = None
-    """From the first task on, "down" closes each connection, and "hangs" swallows what is sent."""
+    """From the first task on, "down" closes each connection, "hangs" swallows what is sent, and "pauses" delays it."""
 
     def __init__(self, url):
         super().__init__(("127.0.0.1", 0), None)
@@ -39,7 +40,8 @@ class BrokerProxy(socketserver.ThreadingTCPServer):
                 for source in select.select([client, broker], [], [], 0.05)[0]:
                     data = source.recv(65536)
                     self.has_seen_task |= b"staged_id" in data
-                    fault = self.has_seen_task and self.fault
+                    while (fault := self.has_seen_task and self.fault) == "pauses" and not self.is_closed:
+                        time.sleep(0.005)
                     if not data or fault == "down":
                         return
                     if not fault:
