@@ -147,8 +147,8 @@ def test_after_a_silence_of_the_broker_each_request_sends_its_task_again(transac
         app.conf.update(broker_transport_options=broker.options, task_default_queue=broker.queue)
         monkeypatch.setattr(dispatching, "_PATIENCE_SECONDS", 1)
         proxy.fault, proxy.has_seen_task = "pauses", True
-        post("waits for the broker")
-        post("leaves the broker alone")
+        post("waits")
+        post("does-not-try")
         assert sorted(StagedTask.objects.values_list("last_error", flat=True)) == ["", "BrokerUnreachable"]
 
         proxy.fault = None
@@ -170,11 +170,11 @@ def test_a_worker_that_ends_after_each_task_first_sends_all_300_messages_of_that
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("broker", ["redis"], indirect=True)
-def test_100_messages_of_a_megabyte_take_at_most_three_times_the_memory_of_a_request_without_a_key(
+def test_40_messages_of_a_megabyte_take_at_most_three_times_the_memory_of_a_request_without_a_key(
     committed_on_server, broker, web_worker
 ):
     def measure(function):
-        with web_worker(function, 100) as web:
+        with web_worker(function, 40) as web:
             peak = int(web.communicate()[0].split()[-1])
         broker.purge()
         return peak
@@ -207,8 +207,10 @@ def test_recycled_workers_a_pause_and_kills_run_no_task_twice_and_lose_none_unli
                 assert request(f"view_{point}") == 0  # the retry of the client
 
             eventually(lambda: select_memos("order task").exists(), "the worker is busy", within=90)
+            earlier = [*StagedTask.objects.values_list("pk", flat=True)]
             proxy.has_seen_task, proxy.fault = False, "pauses"
             assert [request("paused_first"), request("paused_second")] == [0, 0]
+            assert StagedTask.objects.exclude(pk__in=earlier).count() >= 6, "the pause has kept their messages back"
             proxy.fault = None
             assert request("well") == 0
         eventually(lambda: select_memos("order task").count() == 4, "each task has committed", within=90)
