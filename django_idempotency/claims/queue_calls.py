@@ -6,7 +6,7 @@ Each library is patched once the project imports it. That import can take longer
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache, partial, wraps
+from functools import cache, wraps
 from inspect import getattr_static
 from types import ModuleType
 from typing import Any
@@ -16,23 +16,61 @@ from .claim import find_current_claim
 from .hooks import QUEUES, load_hook
 
 _METHODS = (
-    # The module, its method, and the function of outbox/queues/ that is called with that method and its arguments.
+    # The module, its methods, and the function of outbox/queues/ that is called with such a method and its arguments.
     ("celery.app.base", "Celery.send_task", "celery_deferred.send_task"),
     ("celery_singleton.singleton", "Singleton.apply_async", "celery_deferred.apply_with_lock"),
     ("celery_once.tasks", "QueueOnce.apply_async", "celery_deferred.apply_with_lock"),
+    # Not Huey.enqueue(), which its Django app binds to a name before it could be patched.
+    ("huey.storage", "RedisStorage.enqueue RedisPriorityQueue.enqueue", "huey_deferred.enqueue"),
+    ("huey.storage", "FileStorage.enqueue PostgresStorage.enqueue SqliteStorage.enqueue", "huey_deferred.enqueue"),
+    ("huey.storage", "MemoryStorage.enqueue", "huey_deferred.enqueue"),
+    ("huey.api", "Huey.get_raw", "huey_deferred.look"),
+    ("huey.api", "Result.get_raw_result", "huey_deferred.wait"),
+    ("huey.contrib.djhuey.tasks_backend", "HueyBackend.get_result", "huey_deferred.look_in_backend"),
+    ("django_q.brokers.aws_sqs", "Sqs.enqueue", "django_q_deferred.enqueue"),
+    ("django_q.brokers.ironmq", "IronMQBroker.enqueue", "django_q_deferred.enqueue"),
+    ("django_q.brokers.mongo", "Mongo.enqueue", "django_q_deferred.enqueue"),
+    ("django_q.brokers.orm", "ORM.enqueue", "django_q_deferred.enqueue_in_database"),
+    ("django_q.brokers.orm", "ORM.get_connection", "django_q_deferred.get_connection"),
+    ("django_q.brokers.redis_broker", "Redis.enqueue", "django_q_deferred.enqueue"),
+    # Not result() and fetch(), which call these: a project may have imported them before they could be patched.
+    ("django_q.models", "Task.get_result Task.get_task", "django_q_deferred.look"),
+    ("django_q.models", "Task.get_result_group Task.get_task_group Task.get_group_count", "django_q_deferred.look"),
+    ("django_q.tasks", "result_cached fetch_cached", "django_q_deferred.look"),
+    ("django_q.tasks", "result_group_cached fetch_group_cached count_group_cached", "django_q_deferred.look"),
+    ("django_rq.queues", "DjangoRQ.enqueue_call", "rq_deferred.enqueue_call"),
+    ("rq.queue", "Queue.enqueue_job", "rq_deferred.enqueue_job"),
+    ("rq.queue", "Queue.enqueue_many", "rq_deferred.enqueue_many"),
+    ("rq.queue", "Queue.schedule_job", "rq_deferred.schedule_job"),
+    ("rq.job", "Job.get_status Job.get_meta Job.refresh Job.results Job.save Job.save_meta", "rq_deferred.look"),
+    ("rq.job", "Job.latest_result", "rq_deferred.wait"),
+    ("rq.job", "Job.delete", "rq_deferred.delete"),
+    ("dramatiq.brokers.rabbitmq", "RabbitmqBroker.enqueue", "dramatiq_deferred.enqueue"),
+    ("dramatiq.brokers.redis", "RedisBroker.enqueue", "dramatiq_deferred.enqueue"),
+    ("dramatiq.results.backend", "ResultBackend.get_result", "dramatiq_deferred.look"),
+    ("dramatiq.results.backends.redis", "RedisBackend.get_result", "dramatiq_deferred.look"),
 )
 
 
 @cache
 def watch_queues() -> None:
-    for module, method, replacement in _METHODS:
-        call_when_imported(module, partial(_patch, method, f"{QUEUES}.{replacement}"))
+    for name in {name for name, _, _ in _METHODS}:
+        call_when_imported(name, _patch_module)
 
 
-def _patch(method: str, replacement: str, module: ModuleType) -> None:
-    class_name, name = method.split(".")
-    cls = getattr(module, class_name)
-    original: Callable[..., Any] = getattr(cls, name)
+def _patch_module(module: ModuleType) -> None:
+    for name, methods, replacement in _METHODS:
+        if name == module.__name__:
+            for method in methods.split():
+                _patch(module, method, f"{QUEUES}.{replacement}")
+
+
+def _patch(module: ModuleType, method: str, replacement: str) -> None:
+    class_name, _, name = method.rpartition(".")
+    owner = getattr(module, class_name, None) if class_name else module
+    if not hasattr(owner, name):
+        return  # An older version of the library lacks it.
+    original: Callable[..., Any] = getattr(owner, name)
 
     @wraps(original)
     def call(*args: Any, **kwargs: Any) -> Any:
@@ -40,4 +78,4 @@ def _patch(method: str, replacement: str, module: ModuleType) -> None:
             return original(*args, **kwargs)
         return load_hook(replacement)(original, *args, **kwargs)
 
-    setattr(cls, name, staticmethod(call) if isinstance(getattr_static(cls, name), staticmethod) else call)
+    setattr(owner, name, staticmethod(call) if isinstance(getattr_static(owner, name), staticmethod) else call)

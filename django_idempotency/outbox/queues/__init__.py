@@ -1,6 +1,7 @@
 """Turn a call of a task into bytes, and those into a message for its queue.
 
-Each queue has a module here. Another one also needs a kind in ``base.py``, and a branch in both functions below.
+Each queue has a module here. For ``stage()``, another one also needs a kind in ``base.py``, and a branch in both
+functions below. To be deferred, it needs a module like ``huey_deferred.py``, and rows in ``claims/queue_calls.py``.
 """
 
 from __future__ import annotations
@@ -38,10 +39,14 @@ def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | Unb
         if kind == CELERY_MESSAGE:
             return celery.unpack_message(name, packed, staged_id)
         return celery.unpack_call(name, packed, staged_id)
-    if kind in (DEFERRED, TAKEN):
+    if kind in (DEFERRED, TAKEN) and packed.startswith(b"{"):
         from . import celery_deferred
 
         return celery_deferred.unpack(packed)
+    if kind in (DEFERRED, TAKEN):
+        from . import common
+
+        return common.unpack(packed)
     if kind == DJANGO:
         return django_tasks.unpack(name, packed)
     raise NotImplementedError(f"A later version has staged this task as {kind!r}.")

@@ -27,10 +27,6 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal"
 
 _RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
 
-_EARLY_TASK = " is queued before the COMMIT "
-
-_public_on_commit = transaction.on_commit
-
 
 def start_observing() -> None:
     counted.connect(_note_outcome)
@@ -57,8 +53,6 @@ def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
 
 
 def _note_warning(endpoint: str, message: str, **_: Any) -> None:
-    if _EARLY_TASK in message and transaction.on_commit is not _public_on_commit:
-        return  # The test has mocked on_commit(), so that hooks run at once.
     if within_test_environment():
         add_finding(Finding(endpoint, Result.WARNED, message))
 

@@ -90,7 +90,6 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
     assert "Endpoints: 10 replayed, 6 not tried, 2 ran twice, " in listing
     assert "Orders:durable:POST\n    warned: " in listing
-    assert " is queued before " not in listing
 
 
 def read_unreached(listing):

@@ -1,0 +1,58 @@
+"""Deferred messages of Django Q. Its ``schedule()`` only writes a row, and ``sync`` never reaches a broker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache, partial
+from inspect import signature
+from typing import Any
+
+from django.utils.module_loading import import_string
+from django_q.conf import Conf
+from django_q.models import OrmQ
+from django_q.signing import SignedPackage
+
+from ...claims.claim import find_current_claim
+from .. import deferring
+from . import common
+from .base import DeferredMessage
+
+
+def enqueue(original: Callable[..., Any], broker: Any, task: str) -> Any:
+    if not deferring.must_defer():
+        return common.send_now(partial(original, broker, task))
+    content = SignedPackage.loads(task)
+    func = content["func"]
+    # The text of a method or a partial could show data of the request.
+    name = func if isinstance(func, str) else getattr(func, "__qualname__", type(func).__name__)
+    # A result is found by any of these. The group also stands for a chain, and for async_iter().
+    ids = [str(content[key]) for key in ("id", "name", "group") if content.get(key)]
+    path = f"{type(broker).__module__}.{type(broker).__name__}"
+    common.defer("django_q", name, ids, task_id=content["id"], task=task, path=path, list_key=broker.list_key)
+    return content["id"]
+
+
+def enqueue_in_database(original: Callable[..., Any], broker: Any, task: str) -> Any:
+    claim = find_current_claim()
+    if claim is not None and claim.store.alias == Conf.ORM:
+        return original(broker, task)
+    return enqueue(original, broker, task)
+
+
+def get_connection(*_: Any, **__: Any) -> Any:
+    """Outside a transaction on its own database, the ORM broker would close the connection of the claim."""
+    return OrmQ.objects.using(Conf.ORM)
+
+
+def read(task_id: str, task: str, path: str, list_key: str) -> DeferredMessage:
+    cluster = list_key.removeprefix("django_q:").removesuffix(":q")  # The broker for Redis adds these again.
+    connect = cache(partial(import_string(path), list_key=cluster))
+    # The ping() of most brokers does not reach their server.
+    return common.build_message(path, task_id, lambda: connect().queue_size(), lambda: connect().enqueue(task))
+
+
+def look(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    arguments = signature(original).bind(*args, **kwargs).arguments
+    send = deferring.send_awaited if arguments.get("wait") else deferring.send_polled
+    send({str(arguments.get("task_id") or arguments.get("group_id"))})
+    return original(*args, **kwargs)

@@ -1,0 +1,66 @@
+"""Deferred messages of Dramatiq. A sweeper finds only the global broker, so others send at once."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import Any
+
+import dramatiq.broker
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import autodiscover_modules
+
+from .. import deferring
+from . import common
+from .base import DeferredMessage
+
+
+def enqueue(original: Callable[..., Any], broker: Any, message: Any, *, delay: int | None = None) -> Any:
+    is_global = broker is dramatiq.broker.global_broker
+    if not is_global or not deferring.must_defer():
+        return common.send_now(partial(original, broker, message, delay=delay))
+    message = message.copy()
+    broker.emit_before("enqueue", message, delay)  # A middleware may add the tenant or the trace of the request.
+    due = None if delay is None else time.time() + delay / 1000
+    ids = _find_ids(message.asdict())
+    common.defer("dramatiq", message.actor_name, ids, data=message.encode(), due=due, kind=type(broker).__name__)
+    broker.emit_after("enqueue", message, delay)
+    return message
+
+
+def _find_ids(message: dict[str, Any]) -> set[str]:
+    options = message["options"]
+    followers = filter(None, (options.get("pipe_target"), *options.get("group_completion_callbacks", ())))
+    return {message["message_id"]}.union(*map(_find_ids, followers))
+
+
+def read(data: bytes, due: float | None, kind: str) -> DeferredMessage:
+    if dramatiq.broker.global_broker is None:
+        autodiscover_modules("tasks")  # Without django-dramatiq, a project may set its broker there.
+    broker: Any = copy(dramatiq.broker.global_broker)
+    if type(broker).__name__ != kind:
+        raise ImproperlyConfigured(f"The task was deferred for a {kind}, which this process has not set up.")
+    broker.middleware = []  # It has run at the call.
+    message = dramatiq.Message.decode(data)
+    delay = None if due is None else max(0, round((due - time.time()) * 1000))
+    publish = partial(broker.enqueue, message, delay=delay)
+    return common.build_message(kind, message.message_id, partial(_ping, broker), publish)
+
+
+def _ping(broker: Any) -> None:
+    if hasattr(broker, "client"):
+        broker.client.ping()
+        return
+    try:
+        broker.connection.channel().close()
+    except Exception:  # noqa: BLE001 - RabbitMQ closes a connection that was idle
+        del broker.connection
+        broker.connection.channel().close()
+
+
+def look(original: Callable[..., Any], backend: Any, message: Any, **options: Any) -> Any:
+    send = deferring.send_awaited if options.get("block") else deferring.send_polled
+    send({message.message_id})
+    return original(backend, message, **options)

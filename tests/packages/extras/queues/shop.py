@@ -1,0 +1,96 @@
+"""Start the processes of the project, each when a test first needs it."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+from uuid import uuid4
+
+import redis
+
+from tests.support.processes.brokers import broker_of
+from tests.support.repository.walkthrough import REPOSITORY
+from tests.support.timing.waiting import eventually
+
+_DRAMATIQ = ["dramatiq", f"{__package__}.tasks", "--processes=1", "--threads=1"]
+_WORKERS = {
+    "huey": ["django", "run_huey", "--delay=0.01", "--max-delay=0.05"],
+    "q": ["django", "qcluster"],
+    "rq": ["django", "rqworker", "--with-scheduler"],
+    "dramatiq": _DRAMATIQ,
+    "rabbitmq": _DRAMATIQ,
+}
+
+
+class Shop(ExitStack):
+    def __init__(self, database, folder):
+        super().__init__()
+        self._socket, self._link = folder / "redis", folder / "link"
+        self._given = {"database": database, "link": str(self._link), "redis": f"unix://{self._socket}"}
+        self._workers, self._webs = set(), {}
+        self._queue = f"idempotency-test-{uuid4().hex}"
+
+    def open(self):
+        self._start(["redis-server", "--port", "0", "--unixsocket", self._socket, "--save", ""])
+        eventually(self._socket.exists, "Redis has started")
+        self._link.symlink_to(self._socket)
+        self.redis = self.enter_context(redis.Redis.from_url(self._given["redis"], decode_responses=True))
+        self.call("migrate")
+
+    def _start(self, command, given=(), **options):
+        environment = os.environ | {
+            "DJANGO_SETTINGS_MODULE": f"{__package__}.settings",
+            "QUEUES_PROJECT": json.dumps(self._given | dict(given)),
+            "dramatiq_worker_timeout": "50",
+        }
+        process = subprocess.Popen(command, cwd=REPOSITORY, env=environment, start_new_session=True, **options)
+        self.enter_context(process)
+        self.callback(_kill_group, process)
+        return process
+
+    def _choose_broker(self, worker):
+        return {"rabbitmq": broker_of("amqp").url[:-1] + "%2F", "queue": self._queue} if worker == "rabbitmq" else {}
+
+    def _delete_queues(self):
+        from kombu import Connection
+
+        with Connection(broker_of("amqp").url) as connection:
+            for suffix in ("", ".DQ", ".XQ"):
+                connection.default_channel.queue_delete(self._queue + suffix)
+
+    def call(self, name, *args, rabbitmq=False, **kwargs):
+        """Call a function of ``web.py``."""
+        if rabbitmq not in self._webs:
+            given = self._choose_broker("rabbitmq" if rabbitmq else None)
+            given["redis"] = f"unix://{self._link}?client_name=web"
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+            self._webs[rabbitmq] = self._start([sys.executable, "-m", f"{__package__}.web"], given, **pipes)
+        web = self._webs[rabbitmq]
+        print(json.dumps([name, args, kwargs]), file=web.stdin, flush=True)
+        answer = json.loads(web.stdout.readline())
+        assert "error" not in answer, answer["error"]
+        return answer["result"]
+
+    def post(self, way, order, **options):
+        worker = way.split()[0]
+        if worker not in self._workers:
+            given = self._choose_broker(worker)
+            if given:
+                self.callback(self._delete_queues)
+            self._start([sys.executable, "-m", *_WORKERS[worker]], given)
+            self._workers.add(worker)
+        return self.call("post", way, order, rabbitmq=worker == "rabbitmq", **options)
+
+    def find_runs(self, way, order):
+        """Return what each run has seen, once the worker has also run a task that was queued later."""
+        later = uuid4().hex
+        self.post(way, later)
+        eventually(lambda: self.redis.exists(f"runs:{later}"), "the worker has run a later task")
+        return self.redis.lrange(f"runs:{order}", 0, -1)
+
+
+def _kill_group(process):
+    with suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)

@@ -1,0 +1,204 @@
+"""The ways to start the task for an order, and to wait for it. A name begins with that of the worker."""
+
+import asyncio
+import time
+from datetime import timedelta
+from functools import partial
+
+import django_rq
+import dramatiq
+import redis
+from django.conf import settings
+from django.db import transaction
+from django.utils import timezone
+from django_q import tasks as q
+from django_q.brokers.orm import ORM
+from django_q.conf import Conf
+from dramatiq.results import ResultMissing
+from huey import chord, group
+from huey.contrib import djhuey
+from huey.contrib.asyncio import aget_result
+from rq import Queue
+from rq.job import Job
+
+from . import tasks
+from .tasks import dramatiq_echo, dramatiq_ship, echo, huey_echo, huey_ship, ship
+
+SECONDS = 20
+MS = SECONDS * 1000
+SOON = timedelta(milliseconds=100)
+
+rq = django_rq.get_queue()
+
+
+def poll(look):
+    deadline = time.monotonic() + SECONDS
+    while not (found := look()) and time.monotonic() < deadline:
+        time.sleep(0.02)
+    return found
+
+
+def rq_in_block(order):
+    with transaction.atomic():
+        return rq.enqueue(ship, order)
+
+
+def rq_unless_queued(order):
+    if not rq.fetch_job(order):
+        rq.enqueue(ship, order, job_id=order)
+
+
+def rq_changed(order):
+    job = rq.enqueue(ship, order, meta={"step": 1})
+    job.meta["step"] = 2
+    job.save_meta()
+    return [job.id, job.get_status()]
+
+
+def rq_withdrawn(order):
+    rq.enqueue(ship, order).cancel()
+    rq.enqueue_in(timedelta(hours=1), ship, order).delete()
+
+
+def rq_elsewhere(order):
+    return Queue("elsewhere", connection=redis.Redis.from_url(settings.REDIS)).enqueue(ship, order).id
+
+
+def q_in_database(alias, order):
+    """Return the length of the queue right after the call."""
+    Conf.ORM = alias  # The thread that sends reads it too. The next request sets it back.
+    broker = ORM(list_key=order)
+    q.async_task(ship, order, broker=broker)
+    return broker.get_connection().filter(key=order).count()
+
+
+def huey_immediate(order):
+    djhuey.HUEY.immediate = True
+    try:
+        return huey_echo(order).get()
+    finally:
+        djhuey.HUEY.immediate = False
+
+
+def dramatiq_for_tenant(order):
+    tasks.tenant.set(order)
+    return dramatiq_ship.send(order).message_id
+
+
+STARTS = {
+    "huey": huey_ship,
+    "huey scheduled": lambda order: huey_ship.schedule((order,), delay=SOON),
+    "huey pipeline": lambda order: djhuey.enqueue(huey_echo.s(order).then(huey_ship)),
+    "huey django.tasks": lambda order: tasks.django_ship.enqueue(order),  # noqa: PLW0108 - Django 5.2 lacks it
+    "q": lambda order: q.async_task(ship, order),
+    "q cached": lambda order: q.async_task(ship, order, cached=60),
+    "q group": lambda order: q.async_task(ship, order, group=order),
+    "q chain": lambda order: q.async_chain([(ship, (order,))]),
+    "q iter": lambda order: q.async_iter(ship, [order]),
+    "rq": lambda order: rq.enqueue(ship, order).id,
+    "rq scheduled": lambda order: rq.enqueue_at(timezone.now(), ship, order),
+    "rq many": lambda order: rq.enqueue_many([Queue.prepare_data(ship, (order,))]),
+    "rq dependent": lambda order: rq.enqueue(ship, order, depends_on=rq.enqueue(echo, order)),
+    "rq unique": lambda order: rq.enqueue(ship, order, job_id=order, unique=True),
+    "rq unless queued": rq_unless_queued,
+    "rq in block": rq_in_block,
+    "dramatiq": dramatiq_ship.send,
+    "dramatiq delayed": lambda order: dramatiq_ship.send_with_options(args=(order,), delay=SOON),
+    "dramatiq group": lambda order: dramatiq.group([dramatiq_ship.message(order)]).run(),
+    "rabbitmq": dramatiq_ship.send,
+    "rabbitmq delayed": lambda order: dramatiq_ship.send_with_options(args=(order,), delay=SOON),
+}
+
+
+def poll_django_task(order):
+    result = tasks.django_ship.enqueue(order)
+    poll(lambda: result.refresh() or result.is_finished)
+    return result.return_value
+
+
+def count_group(order, **options):
+    q.async_task(echo, order, group=order, **options)
+    return poll(lambda: q.count_group(order, **options)) and order
+
+
+def wait_for_group(read, order, **options):
+    q.async_task(echo, order, group=order, **options)
+    return read(order, wait=MS, count=1, **options)[0]
+
+
+def poll_job(order, is_done, **options):
+    job = rq.enqueue(echo, order, **options)
+    return poll(lambda: is_done(job)) and job.return_value()
+
+
+def poll_message(order):
+    message = dramatiq_echo.send(order)
+
+    def look():
+        try:
+            return message.get_result()
+        except ResultMissing:
+            return None
+
+    return poll(look)
+
+
+def poll_dramatiq_group(order):
+    started = dramatiq.group([dramatiq_echo.message(order)]).run()
+    return poll(lambda: started.completed) and order
+
+
+BLOCK = {"block": True, "timeout": MS}
+
+WAITS = {
+    "huey get": lambda order: huey_echo(order).get(blocking=True, timeout=SECONDS),
+    "huey by id": lambda order: djhuey.result(huey_echo(order).id, True, SECONDS),
+    "huey poll": lambda order: poll(huey_echo(order)),
+    "huey asyncio": lambda order: asyncio.run(aget_result(huey_echo(order), timeout=SECONDS)),
+    "huey as_completed": lambda order: next(djhuey.enqueue(group([huey_echo.s(order)])).as_completed()),
+    "huey pipeline's end": lambda order: [*djhuey.enqueue(huey_echo.s(order).then(huey_echo))][-1](True, SECONDS),
+    "huey chord": lambda order: djhuey.enqueue(chord([huey_echo.s(order)], huey_echo.s()))(True, SECONDS)[0],
+    "huey django.tasks refresh": poll_django_task,
+    "q result": lambda order: q.result(q.async_task(echo, order), MS),
+    "q result by name": lambda order: q.async_task(echo, order, task_name=order) and q.result(order, MS),
+    "q fetch": lambda order: q.fetch(q.async_task(echo, order), MS).result,
+    "q result_group": lambda order: wait_for_group(q.result_group, order),
+    "q fetch_group": lambda order: wait_for_group(q.fetch_group, order).result,
+    "q count_group": count_group,
+    "q cached result": lambda order: q.result(q.async_task(echo, order, cached=60), MS, cached=True),
+    "q cached fetch": lambda order: q.fetch(q.async_task(echo, order, cached=60), MS, cached=True).result,
+    "q cached result_group": lambda order: wait_for_group(q.result_group, order, cached=60),
+    "q cached fetch_group": lambda order: wait_for_group(q.fetch_group, order, cached=60).result,
+    "q cached count_group": lambda order: count_group(order, cached=60),
+    "q result of iter": lambda order: q.result(q.async_iter(echo, [order]), MS)[0],
+    "q result of chain": lambda order: q.result_group(q.async_chain([(echo, (order,))]), wait=MS)[0],
+    "rq latest_result": lambda order: rq.enqueue(echo, order).latest_result(timeout=SECONDS).return_value,
+    "rq return_value": lambda order: poll_job(order, Job.return_value),
+    "rq results": lambda order: poll_job(order, lambda job: job.results()),
+    "rq status": lambda order: poll_job(order, lambda job: job.is_finished),
+    "rq fetch": lambda order: poll_job(order, lambda job: rq.fetch_job(job.id).ended_at),
+    "rq own id": lambda order: poll_job(order, lambda job: job.is_finished, job_id=order),
+    "rq dependent's result": lambda order: poll_job(order, Job.return_value, depends_on=rq.enqueue(len, order)),
+    "dramatiq get_result": lambda order: dramatiq_echo.send(order).get_result(**BLOCK),
+    "dramatiq poll": poll_message,
+    "dramatiq pipeline": lambda order: (
+        (dramatiq_echo.message(order) | dramatiq_echo.message()).run().get_result(**BLOCK)
+    ),
+    "dramatiq group's results": lambda order: next(
+        dramatiq.group([dramatiq_echo.message(order)]).run().get_results(**BLOCK)
+    ),
+    "dramatiq group completed": poll_dramatiq_group,
+    "rabbitmq get_result": lambda order: dramatiq_echo.send(order).get_result(**BLOCK),
+}
+
+OTHERS = {
+    "q in default": partial(q_in_database, "default"),
+    "q in other": partial(q_in_database, "other"),
+    "q sync": lambda order: q.result(q.async_task(echo, order, sync=True)),
+    "huey immediate": huey_immediate,
+    "rq sync": lambda order: django_rq.get_queue(is_async=False).enqueue(echo, order).return_value(),
+    "rq changed": rq_changed,
+    "rq withdrawn": rq_withdrawn,
+    "rq elsewhere": rq_elsewhere,
+    "dramatiq for tenant": dramatiq_for_tenant,
+}

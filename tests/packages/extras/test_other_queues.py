@@ -1,0 +1,155 @@
+"""Messages of Huey, Django Q, django-rq and Dramatiq are deferred. Each queue has its real worker."""
+
+import pickle
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from uuid import uuid4
+
+import django
+import pytest
+from django.db import connection
+
+from tests.support.timing.waiting import eventually
+
+from .queues.shop import Shop
+
+pytestmark = pytest.mark.thorough
+
+ON_REDIS = ["huey", "q", "rq", "dramatiq"]
+STARTS = [
+    *ON_REDIS,
+    *("huey scheduled", "huey pipeline", "huey django.tasks"),
+    *("q cached", "q group", "q chain", "q iter"),
+    *("rq scheduled", "rq many", "rq dependent", "rq unique", "rq unless queued", "rq in block"),
+    *("dramatiq delayed", "dramatiq group", "rabbitmq", "rabbitmq delayed"),
+]
+WAITS = [
+    *("huey get", "huey by id", "huey poll", "huey asyncio", "huey as_completed", "huey pipeline's end", "huey chord"),
+    "huey django.tasks refresh",
+    *("q result", "q result by name", "q fetch", "q result_group", "q fetch_group", "q count_group"),
+    *("q cached result", "q cached fetch", "q cached result_group", "q cached fetch_group", "q cached count_group"),
+    *("q result of iter", "q result of chain"),
+    *("rq latest_result", "rq return_value", "rq results", "rq status", "rq fetch", "rq own id"),
+    "rq dependent's result",
+    *("dramatiq get_result", "dramatiq poll", "dramatiq pipeline", "dramatiq group's results"),
+    *("dramatiq group completed", "rabbitmq get_result"),
+]
+
+
+@pytest.fixture(scope="module")
+def shop(django_db_setup, django_db_blocker):
+    if connection.vendor != "postgresql":
+        pytest.skip("The project gets a database of its own, with PostgreSQL's commands.")
+    name = f"test_queues_{uuid4().hex}"
+    database = {each: connection.settings_dict[each] for each in ("ENGINE", "HOST", "PORT", "USER", "PASSWORD")}
+    with django_db_blocker.unblock(), connection.cursor() as cursor:
+        cursor.execute(f"CREATE DATABASE {name}")
+    with TemporaryDirectory() as folder, Shop(database | {"NAME": name}, Path(folder)) as shop:
+        shop.open()
+        yield shop
+    with django_db_blocker.unblock(), connection.cursor() as cursor:
+        cursor.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+@pytest.fixture
+def order():
+    return uuid4().hex
+
+
+def require_django_tasks(way):
+    if "django.tasks" in way and django.VERSION < (6, 0):
+        pytest.skip("django.tasks is new in 6.0")
+
+
+@pytest.mark.parametrize("way", STARTS)
+def test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row(shop, way, order):
+    require_django_tasks(way)
+    assert shop.post(way, order, status=500)["status"] == 500
+    assert [shop.post(way, order)["replayed"] for _ in range(2)] == [False, True]
+    eventually(lambda: shop.redis.exists(f"runs:{order}"), "the task has run")
+    assert shop.find_runs(way, order) == ["row"]
+    assert shop.call("list_rows") == []
+
+
+@pytest.mark.parametrize("mode", ["leased", "phased"])
+@pytest.mark.parametrize("way", ON_REDIS)
+def test_a_task_waits_for_the_commit_in_the_other_modes_with_a_transaction(shop, way, mode, order):
+    failed = uuid4().hex
+    assert shop.post(way, failed, mode=mode, fails=True)["status"] == 500
+    assert shop.post(way, order, mode=mode)["result"] is not None
+    assert shop.find_runs(way, order) == ["row"]
+    assert not shop.redis.exists(f"runs:{failed}")
+
+
+@pytest.mark.parametrize("in_hook", [False, True], ids=["in the view", "in a hook"])
+@pytest.mark.parametrize("way", ON_REDIS)
+def test_a_sweep_sends_the_task_after_an_outage_at_the_commit(shop, way, in_hook, order):
+    try:
+        assert shop.post(way, order, in_hook=in_hook, outage=True)["status"] == 201
+        assert shop.call("sweep") == {"tasks_kept": 1}
+    finally:
+        shop.call("end_outage")
+    assert shop.call("sweep") == {"tasks_sent": 1}
+    assert shop.find_runs(way, order) == ["row"]
+    assert shop.call("list_rows") == []
+
+
+@pytest.mark.parametrize("way", WAITS)
+def test_a_view_that_waits_for_its_task_gets_the_result(shop, way, order):
+    require_django_tasks(way)
+    assert shop.post(way, order)["result"] == order
+    assert shop.call("list_rows") == []
+
+
+@pytest.mark.parametrize("mode", ["atomic", "at_most_once"])
+@pytest.mark.parametrize("way", ON_REDIS)
+def test_a_refusal_is_recorded_after_a_task_that_has_gone_out_at_once(shop, way, mode, order):
+    first, retry = (shop.post(way, order, mode=mode, writes=False, status=400) for _ in range(2))
+    assert first["result"] is not None
+    assert retry["replayed"]
+    assert shop.find_runs(way, order) == ["no row"]
+
+
+@pytest.mark.parametrize("way", ["huey immediate", "q sync", "rq sync"])
+def test_a_task_that_needs_no_worker_runs_at_the_call(shop, way, order):
+    assert shop.post(way, order)["result"] == order
+
+
+@pytest.mark.parametrize(("way", "at_the_call"), [("q in default", 1), ("q in other", 0)])
+def test_a_queue_in_a_database_is_deferred_unless_it_commits_with_the_record(shop, way, at_the_call, order):
+    assert shop.post(way, order)["result"] == at_the_call
+    assert shop.call("count_in_database", order) == 1
+
+
+def test_django_rq_returns_no_job_in_a_block_of_the_project_as_without_a_key(shop, order):
+    assert shop.post("rq in block", order)["result"] is None
+
+
+def test_the_hash_of_a_job_that_is_rolled_back_expires(shop, order):
+    job_id, _ = shop.post("rq changed", order, status=500)["result"]
+    assert shop.redis.ttl(f"rq:job:{job_id}") > 0
+
+
+def test_a_view_can_read_and_change_its_job_without_sending_it(shop, order):
+    job_id, status = shop.post("rq changed", order)["result"]
+    assert status == "queued"
+    assert shop.find_runs("rq", order) == ["row"]
+    assert pickle.loads(shop.redis.execute_command("HGET", f"rq:job:{job_id}", "meta", NEVER_DECODE=True)) == {
+        "step": 2
+    }
+
+
+def test_a_job_that_its_view_has_cancelled_or_deleted_stays_so(shop, order):
+    shop.post("rq withdrawn", order)
+    assert shop.find_runs("rq", order) == []
+    assert shop.redis.zcard("rq:scheduled:default") == 0
+
+
+def test_a_job_for_a_queue_that_a_sweeper_would_not_find_goes_out_at_once(shop, order):
+    job_id = shop.post("rq elsewhere", order, status=500)["result"]
+    assert shop.redis.lrange("rq:queue:elsewhere", 0, -1) == [job_id]
+
+
+def test_a_middleware_of_dramatiq_runs_in_the_context_of_the_view(shop, order):
+    message_id = shop.post("dramatiq for tenant", order)["result"]
+    assert eventually(lambda: shop.redis.get(f"tenant:{message_id}"), "the task has run") == order
