@@ -52,6 +52,11 @@ class Written(Enum):
     """What a retry must not repeat."""
 
 
+def count_changed_rows(connection: BaseDatabaseWrapper) -> int:
+    """Only SQLite counts them, also those that are rolled back."""
+    return getattr(connection.connection, "total_changes", 0)
+
+
 class _Transaction:
     """One of the transactions that the code runs in, as it was before that code."""
 
@@ -62,16 +67,12 @@ class _Transaction:
         self.hooks = len(db.hooks_of(connection))
         self.blocks = db.count_blocks(connection)
         self._savepoints = db.count_savepoints(connection)
-        self._changed_rows = self._count_changed_rows()
-
-    def _count_changed_rows(self) -> int:
-        """Only SQLite counts them, also those that are rolled back."""
-        return getattr(self.connection.connection, "total_changes", 0)
+        self._changed_rows = count_changed_rows(self.connection)
 
     def ask_server(self, log: StatementLog) -> Written:
         """Return what has been written without a statement that shows it."""
         if self.connection.vendor != "postgresql":
-            has_unseen_rows = self._count_changed_rows() > self._changed_rows and not log.has_seen_write
+            has_unseen_rows = count_changed_rows(self.connection) > self._changed_rows and not log.has_seen_write
             return Written.EFFECT if has_unseen_rows or log.has_called_routine() else Written.NOTHING
         if is_busy(self.connection):  # A query would wait for ever.
             return Written.EFFECT

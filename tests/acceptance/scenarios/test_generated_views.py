@@ -128,8 +128,6 @@ def test_at_most_once_a_first_attempt_is_as_without_a_key_and_only_a_released_ke
 
             retry, after_retry = site.send(), take_traces()
             got = "a new run" if after_retry.outside else "a replay" if REPLAYED in retry else problem(retry)
-            if got == "a new run" != expected and {"COPY", "driver"} & {*made.view.names}:
-                pytest.xfail("A write by COPY or on the driver's connection is not seen, so its retry writes again.")
             assert got == expected
             if got == "a new run":
                 assert (describe(retry), after_retry) == (describe(first), traces)
