@@ -84,18 +84,16 @@ class Store(Protocol):
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
         """Claim in a READ COMMITTED transaction of its own, whatever the connection's default is.
 
-        A claim in AT_MOST_ONCE mode survives a crash of the server, also after ``claim_and_begin`` and ``take_over``.
+        A claim in AT_MOST_ONCE mode survives a crash of the server, also after ``take_over``.
         """
         ...
 
     def can_claim_and_begin(self) -> bool: ...
 
-    def claim_and_begin(self, claim: ClaimRow, *, silence: float | None) -> ClaimAnswer:
+    def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
         """Claim, commit, begin the next transaction and set its idle timeout, in one round trip.
 
         Nothing else may have happened in the open transaction. The next one begins whatever the answer is.
-
-        :param silence: None only claims and commits.
         """
         ...
 

@@ -116,7 +116,7 @@ class PortableStore:
     def can_claim_and_begin(self) -> bool:
         return False
 
-    def claim_and_begin(self, claim: ClaimRow, *, silence: float | None) -> ClaimAnswer:
+    def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
         raise NotImplementedError
 
     def seal_and_commit(

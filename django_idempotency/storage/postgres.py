@@ -207,7 +207,7 @@ class PostgresStore:
             and _reads_committed.get(connection.connection, True)
         )
 
-    def claim_and_begin(self, claim: ClaimRow, *, silence: float | None) -> ClaimAnswer:
+    def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
         answer = self._claim(claim, Extras(silence, commits=True))
         if answer.verdict is Verdict.WRONG_ISOLATION:
             _reads_committed[connections[self.alias].connection] = False
