@@ -99,7 +99,7 @@ class AtMostOnceClaim(Claim):
         # As in the other modes, an error such as 409 is not final if a failed query may have caused it.
         is_final = ruling.decision is Decision.SEAL and not (result.is_refusal and self.writes.had_operational_error)
         has_crashed = _has_crashed(result)
-        may_run_again = ruling.forces_release or result.asks_for_retry or not has_crashed
+        may_run_again = ruling.forces_release or result.asks_for_retry or not (has_crashed or result.is_unexplained)
         if is_final:
             self._record(result, is_correctable=False)
         elif may_run_again and not self.writes.outlast_rollback():

@@ -83,6 +83,7 @@ class HandlerResult(NamedTuple):
     :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
+    :param is_unexplained: the exception has no status of a refusal, so it may be a crash that a handler sends as a 4xx.
     :param asks_for_retry: the response is a 503 with ``Retry-After``.
     :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
     """
@@ -94,6 +95,7 @@ class HandlerResult(NamedTuple):
     discard: Callable[[], None] = lambda: None
     may_have_saved: bool = False
     is_refusal: bool = False
+    is_unexplained: bool = False
     asks_for_retry: bool = False
     is_stream: bool = False
 

@@ -77,10 +77,11 @@ class Hooks(_Base):
         return problem_response(error, html=getattr(renderer, "media_type", None) == "text/html")
 
     def idempotent_transaction_began(self, request: Request) -> None:
-        """Called in each transaction that follows a committed claim. Repeat your authentication's ``SET LOCAL`` here.
+        """Called in each transaction of a LEASED or PHASED request. Repeat your authentication's ``SET LOCAL`` here.
 
         In LEASED mode, the effect has a transaction of its own. In PHASED mode, each phase of an operation has one, and
-        this is called in all of them. A sweeper does not call it.
+        this is called in all of them. A sweeper does not call it. In AT_MOST_ONCE mode, it is called only for the
+        transaction of ATOMIC_REQUESTS.
         """
 
 

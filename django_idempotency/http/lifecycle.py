@@ -222,10 +222,7 @@ class FrameworkAdapter(Reader):
         """
         lifecycle, self._lifecycle = self._lifecycle, None
         if lifecycle is not None:
-            if self.is_guest:
-                from .special_cases.guests import keep_former_name
-
-                keep_former_name(self.request)
+            self._keep_former_name()
             try:
                 lifecycle.send(response)
             except StopIteration as end:
@@ -234,6 +231,12 @@ class FrameworkAdapter(Reader):
             self.unprotected = None
             report_after_commits(*unprotected)
         return response
+
+    def _keep_former_name(self) -> None:
+        if self.is_guest:
+            from .special_cases.guests import keep_former_name
+
+            keep_former_name(self.request)
 
     # The rest is for requests that fail.
 
@@ -291,6 +294,8 @@ class FrameworkAdapter(Reader):
         """
         claim, self.claim, self._lifecycle = self.claim, None, None
         is_refused_by_view = claim is not None and isinstance(error, CLIENT_ERRORS)
+        if claim is not None and not claim.wraps_handler:  # The record may stay, so the guest's retry must find it.
+            self._keep_former_name()
         if claim is None:
             unfinished = find_current_claim()
             if unfinished and unfinished.transactions is self.transactions:

@@ -17,7 +17,7 @@ from .state import ONLY_LOCAL_SETTINGS
 from .statements import as_text
 
 _CHANGE = re.compile(r"""\bSET\s+LOCAL\s+([\w."]+)|\bset_config"?\s*\(\s*'([\w.]+)'""", re.IGNORECASE)
-_MAY_CHANGE = re.compile(r"SET\s+LOCAL|set_config", re.IGNORECASE)
+_MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
 """The setting for the first word of a special form, such as ``SET LOCAL TIME ZONE``."""

@@ -72,7 +72,8 @@ class StatementLog:
         try:
             with self.connection.cursor() as cursor:
                 cursor.execute(_ROUTINES)
-                return any(name in self.changes.called_names for (name,) in cursor.fetchall())
+                called = self.changes.called_names.intersection(name for (name,) in cursor.fetchall())
+                return not all(name.startswith("idempotency_") for name in called)  # Ours only keep books.
         except DatabaseFailure:
             return True
 

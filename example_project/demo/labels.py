@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import httpx
 from django.conf import settings
 from django.urls import include, path
@@ -17,7 +19,8 @@ from django_idempotency.drf import idempotent
 @api_view(["POST"])
 def buy_label(request: Request) -> Response:
     """The card processor stands in for the carrier. It gets no key, so each call buys another label."""
-    label = {"amount": 4_90, "currency": "EUR", "reference": request.data["parcel"]}
+    data: Any = request.data
+    label = {"amount": 4_90, "currency": "EUR", "reference": data["parcel"]}
     bought = httpx.post(
         f"{settings.PROCESSOR_URL}/charges", json=label, timeout=settings.PROCESSOR_TIMEOUT, trust_env=False
     )

@@ -53,7 +53,7 @@ AT_MOST_ONCE = "claims/at_most_once.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
-    "at most once: crash": (Edit(AT_MOST_ONCE, "result.asks_for_retry or not has_crashed", "True"),),
+    "at most once: crash": (Edit(AT_MOST_ONCE, "not (has_crashed or result.is_unexplained)", "True"),),
     "at most once: exception": (Edit(AT_MOST_ONCE, "if not self._may_have_run or (", "if True or ("),),
     "at most once: write": (
         Edit(AT_MOST_ONCE, "may_run_again and not self.writes.outlast_rollback()", "may_run_again"),

@@ -36,7 +36,7 @@ class RefusingMiddleware:
         return self.get_response(request)
 
     def process_exception(self, request, exception):
-        return HttpResponse(status=400) if isinstance(exception, Refused) else None
+        return HttpResponse("no status", status=400) if isinstance(exception, Refused) else None
 
 
 RETURNED = (200, 201, 303, 400, 401, 402, 403, 404, 409, 422, 423, 429)

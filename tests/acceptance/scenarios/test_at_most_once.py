@@ -12,7 +12,8 @@ from django.contrib.auth.models import Group
 from django.core.exceptions import PermissionDenied
 from django.db import IntegrityError, OperationalError, connection, transaction
 from django.db.models import F
-from django.http import Http404, StreamingHttpResponse
+from django.http import Http404, HttpResponse, StreamingHttpResponse
+from django.utils.deprecation import MiddlewareMixin
 from rest_framework.authentication import SessionAuthentication
 from rest_framework.exceptions import ValidationError
 
@@ -23,6 +24,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.outbox import stage
 from django_idempotency.recovery.sweeping import sweep
+from django_idempotency.scopes import by_user_or_session
 from django_idempotency.webhooks import webhook_policy
 from tests.support.processes.memory_worker import Worker
 from tests.support.timing.leases import let_leases_lapse
@@ -248,6 +250,44 @@ def test_a_refusal_after_a_write_may_be_corrected_and_stays_if_the_correction_fa
     assert_interrupted(site.send(body={"amount": "3"}))
     assert_replays(site.send(), refused)
     assert handling.entered == 2
+
+
+class AnswersExceptions(MiddlewareMixin):
+    def process_exception(self, request, exception):
+        return HttpResponse(status=503, headers=RETRY_AFTER) if str(exception) == "busy" else HttpResponse(status=400)
+
+
+@wide
+@pytest.mark.parametrize(("error", "statuses"), [("timed out", [400, 400]), ("busy", [503, 201])])
+def test_an_exception_that_a_middleware_answers_runs_again_only_if_it_asks_for_that(site, settings, error, statuses):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.AnswersExceptions"]
+    serve(site, ends(TimeoutError(error)), succeeds, way=function)
+    assert [site.send().status_code for _ in range(2)] == statuses
+
+
+@wide
+def test_the_replay_of_a_function_under_once_is_no_write(site):
+    @once(key="{number}", name="tests.at_most_once.look_up")
+    def look_up(number):
+        return number
+
+    serve(site, lambda call: Reply(503, look_up(1), RETRY_AFTER), succeeds)
+    assert [site.send().status_code for _ in range(2)] == [503, 201]
+
+
+@wide
+def test_a_guest_whose_view_has_flushed_the_session_and_failed_keeps_the_key(site, settings):
+    def checks_out(call):
+        call.request.session.flush()
+        raise KeyError
+
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+    serve(site, checks_out, way=function, scope=by_user_or_session)
+    session = site.client(None).session
+    session["cart"] = 7
+    session.save()
+    assert site.send(user=None).status_code == 500
+    assert_interrupted(site.send(user=None))
 
 
 @wide

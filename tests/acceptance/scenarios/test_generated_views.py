@@ -86,6 +86,8 @@ def expect_of_retry(response, world, *, has_written):
         return "a new run"
     if status >= 500:
         return "interrupted"
+    if response.content == b"no status":  # Such an exception may have been a crash.
+        return "a replay"
     may_pass_later = status in (400, 401, 403, 404, 412, 423, 428, 429) or asks_for_retry or world.has_failed_query
     return "a new run" if status >= 400 and may_pass_later and not has_written else "a replay"
 
