@@ -86,6 +86,8 @@ def expect_of_retry(response, world, *, has_written):
         return "a new run"
     if status >= 500:
         return "interrupted"
+    if response.content == b"no status":  # Such an exception may have been a crash.
+        return "a replay"
     may_pass_later = status in (400, 401, 403, 404, 412, 423, 428, 429) or asks_for_retry or world.has_failed_query
     return "a new run" if status >= 400 and may_pass_later and not has_written else "a replay"
 
@@ -128,8 +130,6 @@ def test_at_most_once_a_first_attempt_is_as_without_a_key_and_only_a_released_ke
 
             retry, after_retry = site.send(), take_traces()
             got = "a new run" if after_retry.outside else "a replay" if REPLAYED in retry else problem(retry)
-            if got == "a new run" != expected and {"COPY", "driver"} & {*made.view.names}:
-                pytest.xfail("A write by COPY or on the driver's connection is not seen, so its retry writes again.")
             assert got == expected
             if got == "a new run":
                 assert (describe(retry), after_retry) == (describe(first), traces)
