@@ -8,11 +8,12 @@ differ in what they hold. Since format 8:
 - A response is encrypted, under SECRET_KEY if there are no ENCRYPTION_KEYS.
 - With ENCRYPTION_KEYS, each step of an operation is encrypted on its own, so that a write can append one.
 - A refusal that may be corrected has notes among its headers, and a second record while a correction runs.
-- A held Celery message is an encrypted row of ``idempotency_staged_task``, with a kind of its own.
+- A deferred Celery message is an encrypted row of ``idempotency_staged_task``, with a kind of its own.
 
 Today's code writes format 9, which adds:
 
 - The mode ``at_most_once``. Format 8 cannot read such a record, so its workers refuse the key, and its sweepers release
   nothing. The claim has its retention in ``stale_after``.
 - An unfinished record of that mode, or of PHASED mode, has its method and path in ``response_body``, encrypted.
+- A deferred message may be of another queue, or a call of a Celery task that takes a lock. Format 8 leaves it unsent.
 """

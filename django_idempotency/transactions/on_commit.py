@@ -1,7 +1,6 @@
 """Run every ``on_commit`` hook once, after the last COMMIT. A retry is only replayed, so a skipped hook is lost.
 
-A hook must not close the connection, which an operation would take for an outage. ``async_task()`` of django-q2 does so
-with the ORM broker, so call it directly in a phase, and not in a hook.
+A hook must not close the connection, which an operation would take for an outage.
 
 The hooks run after the view, when the response is recorded. A project should bind their arguments with ``partial()``,
 because by then a loop variable has its last value, and a tenant's context has ended.
