@@ -19,6 +19,13 @@ def status_of(connection: BaseDatabaseWrapper) -> int | None:
     return getattr(getattr(connection.connection, "pgconn", None), "transaction_status", None)
 
 
+def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:
+    """psycopg also takes bytes, and objects that compose a statement."""
+    if isinstance(sql, bytes):
+        return sql.decode(errors="replace")
+    return sql if isinstance(sql, str) else str(sql.as_string(connection.connection))
+
+
 def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
     """Return whether the driver will send a plain BEGIN ahead of the next statement."""
     driver: Any = connection.connection

@@ -13,6 +13,7 @@ from django.db.models import Model
 from ..claims.claim import find_current_claim
 from ..core.scope import endpoint_of
 from ..internals.django import db
+from ..internals.psycopg import as_text
 from ..notices import warn_once
 from ..transactions import statements
 from ..transactions.writes import watch_connections
@@ -37,7 +38,7 @@ class OtherDatabases(db.TransparentWrapper):
         result = execute(sql, params, many, context)
         claim = find_current_claim()  # A function under @once may have its own key there.
         if claim is None or claim.store.alias == self._alias:
-            self._tables |= statements.find_all_tables(statements.as_text(sql, context["connection"]))
+            self._tables |= statements.find_all_tables(as_text(sql, context["connection"]))
         return result
 
     def watch(self) -> AbstractContextManager[None]:

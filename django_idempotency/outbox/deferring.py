@@ -71,11 +71,11 @@ def send_at_once() -> Iterator[None]:
 # What the module of a queue calls. After sending a message at once, it calls note_effect().
 
 
-def must_defer() -> bool:
+def must_defer(*, before_any_write: bool = False) -> bool:
     if _is_sent_at_once.get():
         return False
     if claims := _find_claims_in_transaction():
-        return any(map(_has_uncommitted_writes, claims))
+        return before_any_write or any(map(_has_uncommitted_writes, claims))
     claim = find_current_claim()
     if claim is None or not claim.wraps_handler or not is_in_hook.get():
         return False

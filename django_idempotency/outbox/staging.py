@@ -18,7 +18,7 @@ from ..storage.packets import require_room_in_packet
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
 from .commit_hooks import TaskHook, find_dispatcher
-from .queues import pack
+from .queues.packing import pack
 from .sending import send_committed
 from .stored_messages import encode_message
 

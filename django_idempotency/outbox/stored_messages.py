@@ -12,8 +12,8 @@ from ..models import StagedTask
 from ..storage.encryption import decrypt, encrypt
 from ..storage.tenants import call_in_schemas
 from . import staged_tasks
-from .queues import unpack
 from .queues.base import DeferredMessage, Message, UnbuiltMessage
+from .queues.packing import unpack
 
 
 def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:

@@ -15,6 +15,7 @@ from django.apps import apps
 from django.db import DatabaseError, connections, transaction
 
 from ..internals.django import db
+from ..internals.psycopg import as_text
 from ..transactions import statements
 from ..transactions.errors import is_temporary
 from ..transactions.writes import watch_connections
@@ -51,7 +52,7 @@ class WatchedRow:
     def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
         if not db.find_blocks(self._connection):
             self._noted_in = []
-        text = statements.as_text(sql, context["connection"])
+        text = as_text(sql, context["connection"])
         if not self._is_own_statement and _has_effect(text):
             self.check_write()
             self.has_written = True

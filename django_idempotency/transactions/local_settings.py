@@ -13,8 +13,8 @@ from typing import Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
+from ..internals.psycopg import as_text
 from .state import ONLY_LOCAL_SETTINGS
-from .statements import as_text
 
 _CHANGE = re.compile(r"""\bSET\s+LOCAL\s+([\w."]+)|\bset_config"?\s*\(\s*'([\w.]+)'""", re.IGNORECASE)
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)

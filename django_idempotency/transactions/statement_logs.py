@@ -8,6 +8,7 @@ from typing import NamedTuple
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..internals.psycopg import as_text
 from . import statements
 
 _ROUTINES = """
@@ -36,7 +37,7 @@ class StatementLog:
         self._at_savepoint: dict[str, _Changes] = {}
 
     def read(self, sql: object, rowcount: int, by_handler: bool) -> None:
-        parts = statements.split(statements.as_text(sql, self.connection))
+        parts = statements.split(as_text(sql, self.connection))
         for statement in parts:
             if savepoint := statements.read_savepoint(statement):
                 self._follow(savepoint)
@@ -87,4 +88,4 @@ class StatementLog:
 
     def may_write(self, sql: object) -> bool:
         """Return whether ``sql`` would have written on this connection, had it succeeded."""
-        return bool(statements.find_all_tables(statements.as_text(sql, self.connection)))
+        return bool(statements.find_all_tables(as_text(sql, self.connection)))

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 from django.apps import apps
 from django.conf import settings
 from django.core.signals import setting_changed
-from django.db.backends.base.base import BaseDatabaseWrapper
 from django.dispatch import receiver
 
 _COMMENT = re.compile(r"/\*(?!M?!).*?\*/|^\s*--.*?$", re.DOTALL | re.MULTILINE)  # MariaDB runs what is in /*! */.
@@ -74,13 +73,6 @@ class Update(NamedTuple):
             position_of_value = before.count("%s")
             if pk in params_of_where:
                 yield self.params[position_of_value]
-
-
-def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:
-    """psycopg also takes bytes, and objects that compose a statement."""
-    if isinstance(sql, bytes):
-        return sql.decode(errors="replace")
-    return sql if isinstance(sql, str) else str(sql.as_string(connection.connection))
 
 
 def split(sql: str) -> list[str]:

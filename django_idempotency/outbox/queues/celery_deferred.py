@@ -181,6 +181,8 @@ def _read_locking_call(task: Any, content: dict[str, Any]) -> DeferredMessage:
         except Exception as error:
             if type(error).__name__ not in ("AlreadyQueued", "DuplicateTaskError"):
                 raise
+        if not publications:  # Otherwise, whoever has got this id would wait for ever.
+            task.backend.mark_as_revoked(content["task_id"], "duplicate")
 
     def send(producers: Any) -> None:
         try:

@@ -74,7 +74,9 @@ def enqueue_many(original: Callable[..., Any], queue: Any, job_datas: Any, *args
 def _must_defer(queue: Any, options: dict[str, Any]) -> bool:
     if options.get("pipeline") is not None:  # Its owner decides whether it is executed.
         return False
-    if queue.name not in getattr(settings, "RQ_QUEUES", ()) or not deferring.must_defer():
+    # By itself, django-rq would also let a job wait that comes before the first write.
+    is_needed = deferring.must_defer(before_any_write=rq.waits_for_commit(queue))
+    if not is_needed or queue.name not in getattr(settings, "RQ_QUEUES", ()):
         return False
     return _describe(queue) == _describe(import_module("django_rq").get_queue(queue.name))
 
@@ -124,6 +126,8 @@ def read(
 
 
 def look(original: Callable[..., Any], job: Any, *args: Any, **kwargs: Any) -> Any:
+    if kwargs.get("pipeline") is not None:  # as for the draft
+        return original(job, *args, **kwargs)
     if not job.connection.exists(job.key):
         deferring.send_awaited(rq.find_needed_ids(job))
     result = original(job, *args, **kwargs)

@@ -6,9 +6,11 @@ import subprocess
 import sys
 from collections import Counter
 from functools import partial
+from uuid import uuid4
 
 import pytest
 from celery import Celery
+from celery_singleton import Singleton
 from django.http import HttpResponse
 from kombu import Connection, Queue
 
@@ -228,3 +230,26 @@ def test_recycled_workers_a_pause_and_kills_run_no_task_twice_and_lose_none_unli
     in_doubt = {f"entry-{sender}_{point}-1" for sender in ("view", "task") for point in ("before_sent", "after_sent")}
     assert in_doubt <= listed
     assert len({entry.rpartition("-")[0] for entry in listed}) == len(listed), "at most one for each sender"
+
+
+def do_nothing():
+    pass
+
+
+def test_whoever_waits_for_a_duplicate_of_celery_singleton_learns_that_it_is_dropped(transactional_db, broker, rf):
+    if not broker.url.startswith("redis"):
+        pytest.skip("The lock needs Redis.")
+    name = str(uuid4())
+
+    @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
+    def view(request):
+        invoices.post("order", 1)
+        results.extend(task.delay() for _ in range(2))
+        return HttpResponse(status=201)
+
+    results = []
+    with Celery(name, broker=f"memory://{name}/", backend="cache+memory://", set_as_current=False, fixups=[]) as shop:
+        shop.conf.singleton_backend_url = broker.url
+        task = shop.task(do_nothing, name=name, base=Singleton, lock_expiry=30, shared=False)
+        view(rf.post("/", headers={"Idempotency-Key": name}))
+        assert [each.state for each in results] == ["PENDING", "REVOKED"]

@@ -20,7 +20,8 @@ STARTS = [
     *ON_REDIS,
     *("huey scheduled", "huey pipeline", "huey django.tasks"),
     *("q cached", "q group", "q chain", "q iter"),
-    *("rq scheduled", "rq many", "rq dependent", "rq unique", "rq unless queued", "rq in block"),
+    *("rq scheduled", "rq many", "rq unique", "rq unless queued", "rq in block"),
+    *("rq dependent", "rq depended on"),
     *("dramatiq delayed", "dramatiq group", "rabbitmq", "rabbitmq delayed"),
 ]
 WAITS = [
@@ -69,6 +70,11 @@ def test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row(shop, 
     eventually(lambda: shop.redis.exists(f"runs:{order}"), "the task has run")
     assert shop.find_runs(way, order) == ["row"]
     assert shop.call("list_rows") == []
+
+
+def test_a_job_of_django_rq_waits_for_the_commit_even_before_any_write(shop, order):
+    assert [shop.post("rq", order, writes=False, status=status)["status"] for status in (500, 201)] == [500, 201]
+    assert shop.find_runs("rq", order) == ["no row"]
 
 
 @pytest.mark.parametrize("mode", ["leased", "phased"])

@@ -99,6 +99,7 @@ STARTS = {
     "rq scheduled": lambda order: rq.enqueue_at(timezone.now(), ship, order),
     "rq many": lambda order: rq.enqueue_many([Queue.prepare_data(ship, (order,))]),
     "rq dependent": lambda order: rq.enqueue(ship, order, depends_on=rq.enqueue(echo, order)),
+    "rq depended on": lambda order: rq.enqueue(echo, order, depends_on=rq.enqueue(ship, order)),
     "rq unique": lambda order: rq.enqueue(ship, order, job_id=order, unique=True),
     "rq unless queued": rq_unless_queued,
     "rq in block": rq_in_block,
