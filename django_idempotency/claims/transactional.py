@@ -94,6 +94,8 @@ class TransactionalClaim(Claim):
             for connection in used:
                 db.set_errors(connection, False)
         self.writes = Writes(used)
+        if self.block.outermost and not self.transactions.is_request_atomic(self.store.alias):
+            self.guards.imitate_autocommit(self.writes)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         if self.interruption is not None:
@@ -256,6 +258,7 @@ class TransactionalClaim(Claim):
     def _undo(self, error: BaseException | None = None) -> None:
         """Undo the view's writes, so that an exception handler or the seal can use the transaction."""
         self._has_undone_writes = True
+        self.guards.stop_imitating()
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
         self.guards.patches.is_ending = True  # The rollback also closes the view's server-side cursors.

@@ -3,11 +3,7 @@
 A response may be recorded only in the transaction that the claim opened: on the same Django connection and driver
 connection, with the same nesting of blocks. Otherwise, the transaction is rolled back and the connection is discarded.
 
-A view that works in autocommit can behave differently inside this block:
-
-- An exception that leaves ``delete()`` or a many-to-many ``add()``, as from a receiver of their signals, breaks the
-  transaction like a failed query. A view that catches it needs an ``atomic()`` block around that call.
-- Under REPEATABLE READ, a snapshot that begins in one of the view's own blocks lasts until the view ends.
+Under REPEATABLE READ, a snapshot that begins in one of the view's own blocks lasts until the view ends.
 """
 
 from __future__ import annotations

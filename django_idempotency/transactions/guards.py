@@ -1,8 +1,9 @@
 """Keep the transactions of a claim from changing what the project's own code does with its connections.
 
-A view that would run in autocommit without a key runs in a transaction with one. Three things could then go wrong: a
-reconnect would lose its writes, an advisory lock would be released before they commit, and a rollback would undo a
-``RESET`` of its tenant. ``ConnectionGuards`` installs a guard against each, and the claim calls it at each stage.
+A view that would run in autocommit without a key runs in a transaction with one. Four things could then go wrong: a
+reconnect would lose its writes, a write that fails would take the others with it, an advisory lock would be released
+before they commit, and a rollback would undo a ``RESET`` of its tenant. ``ConnectionGuards`` installs a guard against
+each, and the claim calls it at each stage.
 """
 
 from __future__ import annotations
@@ -15,8 +16,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django.db_patches import Patches
 from .advisory_locks import LockKeeper
+from .autocommit import LikeAutocommit
 from .connecting import connect_outside_transaction
 from .request import RequestTransactions
+from .writes import Writes
 
 if TYPE_CHECKING:
     from .resets import Resets
@@ -32,6 +35,7 @@ class ConnectionGuards:
         self.patches = Patches()
         self._lock_keepers: list[LockKeeper] = []
         self._resets: Resets | None = None
+        self._autocommit: LikeAutocommit | None = None
 
     def prevent_reconnects(self) -> None:
         """Call this before claiming the key.
@@ -40,6 +44,16 @@ class ConnectionGuards:
         """
         for connection in self._find_connections():
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
+
+    def imitate_autocommit(self, writes: Writes) -> None:
+        """Call this before the handler, if it would run in autocommit without a key."""
+        self._autocommit = LikeAutocommit(self._connection, writes)
+
+    def stop_imitating(self) -> None:
+        """Call this before the claim rolls the handler back."""
+        autocommit, self._autocommit = self._autocommit, None
+        if autocommit:
+            autocommit.stop()
 
     def keep_locks(self) -> None:
         """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""
@@ -65,6 +79,7 @@ class ConnectionGuards:
 
     def prepare_end(self) -> None:
         """Call this before the COMMIT or the ROLLBACK."""
+        self.stop_imitating()
         self.patches.is_ending = True  # From now on, closing a server-side cursor sends no statement.
         if self._resets:
             self._resets.stop_watching()

@@ -16,7 +16,13 @@ from ..internals.django import db
 from .state import ONLY_LOCAL_SETTINGS
 from .statements import as_text
 
-_CHANGE = re.compile(r"""\bSET\s+LOCAL\s+([\w."]+)|\bset_config"?\s*\(\s*'([\w.]+)'""", re.IGNORECASE)
+_CHANGE = re.compile(
+    r"""
+    \b SET \s+ LOCAL \s+ (?P<by_set> [\w."]+ )
+    | \b set_config "? \s* \( \s* '(?P<by_function> [\w.]+ )' .*? , \s* '?(?P<is_local> true | false | t | f )'? \s* \)
+    """,
+    re.IGNORECASE | re.DOTALL | re.VERBOSE,
+)
 _MAY_CHANGE = re.compile(r"SET\s+LOCAL|set_config", re.IGNORECASE)
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
@@ -33,9 +39,10 @@ def find_changed(connection: Any, sql: Any, params: Any) -> Iterator[str]:
         return
     from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
 
-    for by_set, by_function in _CHANGE.findall(ClientCursor(connection.connection).mogrify(text, params)):
-        name = by_set.replace('"', "").lower() or by_function
-        yield _NAMES.get(name, name)
+    for by_set, by_function, is_local in _CHANGE.findall(ClientCursor(connection.connection).mogrify(text, params)):
+        if by_set or is_local[0] in "tT":
+            name = (by_set.replace('"', "") or by_function).lower()
+            yield _NAMES.get(name, name)
 
 
 def read_values(connection: Any, names: Iterable[str]) -> Values:

@@ -1,0 +1,158 @@
+"""In the transaction of a key, a write fails alone and a block takes its SET LOCAL with it, as without a key."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager, nullcontext, suppress
+
+import pytest
+from django.contrib.auth.models import Group, Permission
+from django.db import DatabaseError, IntegrityError, connection, connections, transaction
+from django.db.models.signals import m2m_changed, post_delete
+
+from .site import Handling, assert_replays, effect, rows
+from .ways import Reply, viewset
+
+pytestmark = pytest.mark.usefixtures("committed")
+on_postgresql = pytest.mark.skipif(connection.vendor != "postgresql", reason="it is about PostgreSQL's statements")
+
+
+def run(sql, params=None):
+    with connection.cursor() as cursor:
+        cursor.execute(sql, params)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+def refuse(action="post", **_):
+    if action.startswith("post"):
+        transaction.on_commit(lambda: effect("hook of a failed write"))
+        raise KeyError
+
+
+@contextmanager
+def refusing(signal):
+    signal.connect(refuse)
+    try:
+        yield
+    finally:
+        signal.disconnect(refuse)
+
+
+def delete():
+    with refusing(post_delete):
+        Group.objects.get(name="used").delete()
+
+
+def add():
+    permission = Permission.objects.first()
+    with refusing(m2m_changed):
+        Group.objects.get(name="used").permissions.add(permission)
+
+
+def insert_many():
+    with connection.cursor() as cursor:
+        cursor.executemany("INSERT INTO auth_group (name) VALUES (%s)", [["used"]])
+
+
+FAILING = {
+    "create": lambda: Group.objects.create(name="used"),
+    "update": lambda: Group.objects.filter(name="other").update(name="used"),
+    "value": lambda: Group(pk="no number", name="new").save(),
+    "bulk_create": lambda: Group.objects.bulk_create([Group(name="new"), Group(name="used")], batch_size=1),
+    "raw": lambda: run("/* import */ INSERT INTO auth_group (name) VALUES ('used') -- a comment"),
+    "executemany": insert_many,
+    "missing table": lambda: run("DELETE FROM no_such_table"),
+    "delete": delete,
+    "add": add,
+}
+
+
+def pass_on(execute, *arguments):
+    return execute(*arguments)
+
+
+@pytest.mark.parametrize("status", [201, 409])
+@pytest.mark.parametrize("has_wrapper", [False, pytest.param(True, marks=pytest.mark.wide)])
+def test_a_write_that_fails_leaves_the_others(site, case, mode, status, has_wrapper):
+    def handle(call):
+        transaction.on_commit(lambda: effect("hook"))
+        Group.objects.bulk_create([Group(name="used"), Group(name="other")])
+        with suppress(DatabaseError, KeyError, ValueError):
+            fail()
+            pytest.fail("The write has not failed.")
+        with transaction.atomic():
+            effect()
+        return Reply(status)
+
+    for name, fail in FAILING.items():  # noqa: B007 - the view reads it
+        with case(name), connection.execute_wrapper(pass_on) if has_wrapper else nullcontext():
+            Group.objects.all().delete()
+            site.add(viewset(Handling(handle), {"mode": mode}))
+            first = site.send()
+            assert (first.status_code, rows()) == (status, 2)
+            assert sorted(Group.objects.values_list("name", "permissions")) == [("other", None), ("used", None)]
+            assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+def test_a_refusal_whose_only_writes_have_failed_releases_its_key(site, mode):
+    def handle(call):
+        with suppress(IntegrityError):
+            Group.objects.bulk_create([Group(name="twice"), Group(name="twice")], batch_size=1)
+        return Reply(400)
+
+    handling = Handling(handle)
+    site.add(viewset(handling, {"mode": mode}))
+    assert [site.send().status_code for _ in range(2)] == [400, 400]
+    assert handling.entered == 2
+
+
+@pytest.mark.wide
+def test_the_connection_is_as_before_after_the_request(site, mode):
+    wrapper = connections["default"]
+    before = type(wrapper), {*vars(wrapper)} & {"savepoint_commit", "savepoint_rollback"}
+    site.add(viewset(lambda call: 1 / 0, {"mode": mode}))
+    assert site.send().status_code == 500
+    assert (type(wrapper), {*vars(wrapper)} & {"savepoint_commit", "savepoint_rollback"}) == before
+    assert (type(wrapper.atomic_blocks), wrapper.execute_wrappers) == (list, [])
+
+
+@pytest.mark.wide
+@on_postgresql
+def test_many_writes_leave_no_savepoints_open(site):
+    def handle(call):
+        for number in range(30):
+            Group.objects.bulk_create([Group(name=f"{number}")])
+            Group.objects.get_or_create(name=f"{number} again")
+            effect()
+        return Reply(
+            201, run("SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND pid = pg_backend_pid()")
+        )
+
+    site.add(viewset(handle, {}))
+    assert site.send().json() == 2  # the transaction, and the savepoint after the claim
+
+
+@on_postgresql
+@pytest.mark.parametrize("savepoint", [True, False])
+def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
+    def read():
+        return [
+            run("SELECT current_setting(%s, true)", [name])
+            for name in ("app.bypass", "app.person", "work_mem", "app.kept")
+        ]
+
+    def handle(call):
+        run("SET app.person = 'ann'")
+        before = read()
+        with transaction.atomic(savepoint=savepoint):
+            with transaction.atomic():
+                run("SET LOCAL app.bypass = 'on'")
+            run("SELECT set_config(%s, %s, %s), set_config('app.kept', 'yes', false)", ["app.person", "root", True])
+            run("set local work_mem = '77MB'")
+            inside = read()
+        return Reply(201, [inside, read(), before[2]])
+
+    site.add(viewset(handle, {"mode": mode}))
+    inside, after, work_mem = site.send().json()
+    run("RESET app.person; RESET app.kept")
+    assert (inside, after) == (["on", "root", "77MB", "yes"], ["", "ann", work_mem, "yes"])
