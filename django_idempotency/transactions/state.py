@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 from weakref import WeakSet
 
@@ -201,5 +202,5 @@ def release_savepoint(connection: BaseDatabaseWrapper, release: Callable[[], Non
 
 def execute_unwrapped(connection: Any, statement: str) -> None:
     """Run a statement without the project's execute wrappers, whose own queries could break the transaction."""
-    with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+    with connection.wrap_database_errors, closing(connection.connection.cursor()) as cursor:
         cursor.execute(statement)
