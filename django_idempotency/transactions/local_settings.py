@@ -23,7 +23,7 @@ _CHANGE = re.compile(
     """,
     re.IGNORECASE | re.DOTALL | re.VERBOSE,
 )
-_MAY_CHANGE = re.compile(r"SET\s+LOCAL|set_config", re.IGNORECASE)
+_MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
 """The setting for the first word of a special form, such as ``SET LOCAL TIME ZONE``."""
