@@ -21,11 +21,10 @@ from django.db.transaction import TransactionManagementError
 
 from ..internals.django import db, db_blocks
 from ..internals.django.db_patches import Patches
-from ..internals.psycopg import IN_ERROR, status_of
+from ..internals.psycopg import IN_ERROR, as_text, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
 from .local_settings import Values, find_changed, read_values, write_values
 from .state import execute_unwrapped
-from .statements import as_text
 from .writes import Writes
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)*(INSERT|UPDATE|DELETE|MERGE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
