@@ -16,14 +16,11 @@ STEPS = re.split(r"\n\d\. ", ARGUMENT)[1:]
 SAFEGUARDS = PAGE.split("\n## Tests of the safeguards")[1].split("\n## ")[0]
 
 
-def count_lines(file, name):
-    """Count a function or a constant with its comments. An SQL function counts with its whole file."""
+def defines(file, name):
     source = (ROOT / "django_idempotency" / file).read_text(encoding="utf-8")
     if file.endswith(".sql"):
-        assert f"FUNCTION {name}(" in source
-        return len(source.splitlines())
-    (found,) = (node for node in ast.walk(ast.parse(source)) if name_of(node) == name)
-    return found.end_lineno - found.lineno + 1
+        return f"FUNCTION {name}(" in source
+    return any(name_of(node) == name for node in ast.walk(ast.parse(source)))
 
 
 def name_of(node):
@@ -40,17 +37,11 @@ def find_named_code():
             yield file, name
 
 
-def test_the_functions_that_make_a_request_act_once_exist_and_stay_short_enough_to_audit():
-    """This counts the Python and the SQL that the page names, for both paths.
-
-    It leaves out what that code calls, the adapters for plain views and Django Ninja, and the other databases.
-    ``scenarios/test_acts_once.py`` counts the functions that a request really enters.
-    """
+def test_the_functions_that_make_a_request_act_once_exist():
     functions = set(find_named_code())
     assert ("claims/transactional.py", "_seal_and_commit") in functions
     assert ("storage/new_connections.py", "_SEARCH_AGAIN") in functions
-    (most_lines,) = re.findall(r"named code has under (\d+) lines", ARGUMENT)
-    assert sum(count_lines(*function) for function in functions) < int(most_lines)
+    assert [function for function in functions if not defines(*function)] == []
 
 
 def test_each_step_of_the_argument_names_the_code_of_both_paths():

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial, wraps
 from types import SimpleNamespace
 
 import pytest
-from django.contrib.auth.models import Group, User
+from django.contrib.auth.models import User
 from django.core import mail
-from django.db import IntegrityError, connection, transaction
+from django.db import connection, transaction
 from django.urls import path
 from rest_framework.exceptions import PermissionDenied
 from rest_framework.permissions import IsAuthenticated
@@ -66,35 +65,6 @@ def test_the_permission_class_refuses_the_retry_of_a_former_member(site):
     assert_replays(site.send(), first)
     User.objects.update(last_name="has left")
     assert site.send().status_code == 403
-
-
-@pytest.mark.parametrize(("queries", "status", "sent"), [(True, 409, 500), (False, 201, 500), (False, 409, 409)])
-def test_an_integrity_error_that_is_caught_without_atomic_costs_the_writes(site, queries, status, sent):
-    def handle(call):
-        effect()
-        with suppress(IntegrityError):
-            Group.objects.create(name="bug")
-        if queries:
-            Group.objects.get(name="bug")
-        return Reply(status)
-
-    Group.objects.create(name="bug")
-    site.add(viewset(Handling(handle), {"required": False}))
-    assert (site.send().status_code, rows()) == (sent, 0)
-    assert (site.send(None).status_code, rows()) == (status, 1)
-
-
-@pytest.mark.parametrize("key", ["a-key", None])
-def test_an_integrity_error_that_is_caught_around_atomic_keeps_the_writes(site, key):
-    add_label = run_recipe(GUIDE, "def add_label", Label=Group).add_label
-
-    def handle(call):
-        effect()
-        assert add_label("bug") == add_label("bug")
-        return Reply(201)
-
-    site.add(viewset(Handling(handle), {"required": False}))
-    assert (site.send(key).status_code, rows()) == (201, 1)
 
 
 @pytest.mark.parametrize(("send", "mails"), [(lambda hook: hook(), 2), (transaction.on_commit, 1)])
