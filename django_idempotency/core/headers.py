@@ -1,4 +1,4 @@
-"""The names of headers: which are valid, and which of a response are replayed.
+"""Headers: which names and values are valid, and which of a response are replayed.
 
 A name that begins with a colon is a *note*: the package stores it among the headers of a record, and never sends it.
 """
@@ -8,8 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from functools import lru_cache
+from urllib.parse import quote
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, section 5.6.2
+
+# Control characters but the tab (RFC 9110, section 5.5), surrogates, and what Django would turn into a line break.
+_UNSENDABLE = re.compile(r"[\0-\x08\n-\x1f\x7f\ud800-\udfff\u2028\u2029]")
 
 NEVER_REPLAYED = frozenset(
     {
@@ -56,6 +60,13 @@ GIVEN_UP = ":given-up"
 
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None
+
+
+def make_sendable(value: str) -> str:
+    """Return the value of a header without white space around it, and percent-encode what a server would refuse."""
+    if "\x85" in value and max(value) > "\xff":  # In Latin-1, it is sent as a byte. Otherwise it breaks the line too.
+        value = value.replace("\x85", quote("\x85"))
+    return _UNSENDABLE.sub(lambda found: quote(found[0], errors="surrogatepass"), value.strip(" \t"))
 
 
 @lru_cache(maxsize=1024)

@@ -13,6 +13,7 @@ import json
 import logging
 import re
 from collections.abc import Iterator
+from io import BytesIO
 from itertools import chain
 from typing import Any, cast
 
@@ -29,7 +30,7 @@ from django.utils.cache import patch_vary_headers
 from django.utils.functional import cached_property
 
 from ..core.errors import ResponseNotStored, without_arguments
-from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, select_replayable
+from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, make_sendable, select_replayable
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, skips_template_hooks
@@ -90,13 +91,14 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
     :raises ResponseNotStored: there is no body.
     """
     if original.body is None:
-        raise ResponseNotStored(original.status, [each for each in original.headers if each[0].lower() == "location"])
+        location = [(name, make_sendable(value)) for name, value in original.headers if name.lower() == "location"]
+        raise ResponseNotStored(original.status, location)
     cls = _CLASSES.get(dict(original.headers).get(_CLASS, ""), HttpResponse)
     response = _make(cls, original.body, original.status)
     del response["Content-Type"]
     for name, value in select_replayable(original.status, original.headers):  # An old record may have others.
         if is_header_name(name):
-            response[name] = value
+            response[name] = make_sendable(value)
     _set_url(response)
     if PROCESSED in original.headers:
         skip_template_hooks(response)
@@ -238,13 +240,12 @@ def _read_stream(response: Any, limit: int) -> bytes | None:
     if response.is_async:
         return None
     chunks: Iterator[bytes] = iter(response.streaming_content)
-    read: list[bytes] = []
-    size = 0
+    read = BytesIO()  # A list of short lines would take many times their size.
     for chunk in chunks:
-        read.append(chunk)
-        size += len(chunk)
-        if size > limit:
-            response.streaming_content = chain(read, chunks)
+        if read.tell() + len(chunk) > limit:
+            response.streaming_content = chain(filter(None, [read.getvalue()]), [chunk], chunks)
             return None
-    response.streaming_content = iter(read)
-    return b"".join(read)
+        read.write(chunk)
+    body = read.getvalue()
+    response.streaming_content = [body]
+    return body

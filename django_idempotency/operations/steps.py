@@ -11,7 +11,6 @@ language for loops and branches, and the pickled state of a function would not s
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from copy import deepcopy
@@ -22,7 +21,7 @@ from typing import Any
 
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
-from ..core.headers import GIVEN_UP, is_header_name, may_be_replayed
+from ..core.headers import GIVEN_UP, is_header_name, make_sendable, may_be_replayed
 from ..core.progress import Progress, Step, StepKind
 from ..core.scope import is_of_function
 from ..core.states import RecordedResponse
@@ -243,7 +242,7 @@ class Op:
         :param fn: returns the body. The client gets it as JSON, now and on each retry.
         :param status: the status of the response, for example 402 if the payment was declined.
         :param headers: the headers of the response, in pairs such as ``("Location", "/charges/7/")``. Each retry gets
-            them too.
+            them too. Control characters in a value are percent-encoded.
         """
         self._check_order("op.finish")
         if not 200 <= status < 500:
@@ -252,6 +251,8 @@ class Op:
             )
         _check_headers(headers)
         _require_function(fn, "op.finish")
+        # A value may come from the other system, which has acted by now, so it is not refused.
+        headers = [(name, make_sendable(value)) for name, value in headers]
         headers = [*headers, *((GIVEN_UP, why) for why in self._progress.given_up)]
         copy = partial(as_stored, in_order=False, with_classes=is_of_function(self._claim.row.scope))
 
@@ -358,7 +359,6 @@ def require_known_path(claim: PhasedClaim, definition: Definition, progress: Pro
 
 
 _LONGEST_NAME = 255  # the length of the column
-_HEADER_VALUE = re.compile(r"[^\r\n\0\ud800-\udfff]*")
 
 
 def _check_name(name: str, of: str) -> None:
@@ -381,8 +381,8 @@ def _check_headers(headers: object) -> None:
     for pair in headers:
         if not (isinstance(pair, list | tuple) and len(pair) == 2 and all(isinstance(part, str) for part in pair)):
             raise MisusedOperation("op.finish(headers=...) takes pairs of a name and a value, each a str.")
-        name, value = pair
-        if not (is_header_name(name) and _HEADER_VALUE.fullmatch(value)):
-            raise MisusedOperation(f"op.finish(headers=...): {name!r} or its value cannot be sent.")
+        name = pair[0]
+        if not is_header_name(name):
+            raise MisusedOperation(f"op.finish(headers=...): {name!r} is not the name of a header.")
         if not may_be_replayed(name):
             raise MisusedOperation(f"op.finish(headers=...): {name!r} belongs to one response and cannot be replayed.")
