@@ -22,6 +22,7 @@ from ..core.errors import MalformedFirstSent, MalformedKey
 from ..core.fingerprint import Content
 from ..core.keys import check_built_key, check_sent_key, refuse_placeholder
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
+from ..internals.django.form_limits import refuse_large_query
 from ..internals.django.texts import path_without_language
 from ..keys import KeyFinder, from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
@@ -156,6 +157,7 @@ def read_content(
     :param suffix: the format to skip in the path, such as ``.json``.
     :param version: the version to skip in the path.
     """
+    refuse_large_query(request)
     method = " ".join([request.method or "", *read_method_overrides(request)])
     body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.

@@ -1,4 +1,4 @@
-"""Apply Django's limits to a form while it arrives. The view would do so only when all of it is on the disk."""
+"""Apply Django's limits to a query, and to a form while it arrives. The view would do so only after we read them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,20 @@ FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
 """Django answers each of these with 400."""
 
 _CHUNK = 64 * 1024
+_REFUSED = "_idempotency_refused_query"
 
 # curl sends any file with the content type of a form by default, and the view may stream that file. A real form has
 # only printable ASCII without spaces, and does not begin like JSON.
 _BEGINNING_OF_FORM = re.compile(rb"(?![\[{])[!-~]+")
+
+
+def refuse_large_query(request: HttpRequest) -> None:
+    """Raise Django's error if the query has too many fields. As for a form, a second attempt to read it goes on."""
+    limit = settings.DATA_UPLOAD_MAX_NUMBER_FIELDS
+    if limit is None or request.META.get("QUERY_STRING", "").count("&") < limit or _REFUSED in vars(request):
+        return
+    vars(request)[_REFUSED] = True
+    raise TooManyFieldsSent("The number of GET/POST parameters exceeded settings.DATA_UPLOAD_MAX_NUMBER_FIELDS.")
 
 
 def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], bytes]) -> None:
