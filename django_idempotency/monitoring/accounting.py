@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Any
 
 from django.core.exceptions import ValidationError
@@ -22,7 +21,7 @@ from ..models import IdempotencyKey
 from ..operations.derivation import derive_key
 
 _CHUNK = 5000
-_INDEXED_CHUNK = 450  # The more values a query has, the more often the server scans the table despite an index.
+_MAX_PARAMETERS = 50_000  # PostgreSQL binds at most 65,535.
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-(?P<version>[0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)
 
 
@@ -58,21 +57,20 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
 
 
 def find_references(alias: str, listed: Collection[str], field: Field[Any, Any]) -> set[str]:
-    """Return the listed references that a row has in this field."""
+    """Return the listed references that a row has in this field.
+
+    Even with an index, the server may scan the table for each query. So this takes one query, or else one pass.
+    """
     rows = field.model._base_manager.using(alias).order_by()
-    size = _INDEXED_CHUNK
-    if len(listed) > size and _lacks_index(alias, field):  # The query for each chunk would read the whole table.
-        # SQLite may take only 999 parameters. A UUID takes two: as it is listed, and in lower case.
-        size = min(_CHUNK, (connections[alias].features.max_query_params or 2 * _CHUNK) // 2)
-        if len(listed) > size:
-            stored = (value for (value,) in _read_all(rows, field.name) if value is not None)
-            return _match(_convert(listed, field), stored)
+    values = _convert(listed, field)
+    size = connections[alias].features.max_query_params or _MAX_PARAMETERS
+    if len(values) > size and _has_primary_key(alias, field):
+        return _match(values, (value for (value,) in _read_all(rows, field.name) if value is not None))
     found: set[str] = set()
-    rest = iter(listed)
-    while chunk := list(islice(rest, size)):
-        values = _convert(chunk, field)
-        matching = rows.filter(**{f"{field.name}__in": [value for _, value in values]})
-        found |= _match(values, matching.values_list(field.name, flat=True))
+    for start in range(0, len(values), size):
+        chunk = values[start : start + size]
+        matching = rows.filter(**{f"{field.name}__in": [value for _, value in chunk]})
+        found |= _match(chunk, matching.values_list(field.name, flat=True))
     return found
 
 
@@ -84,15 +82,12 @@ def _read_all(rows: QuerySet[Any], *names: str) -> Iterator[tuple[Any, ...]]:
         rest = ordered.filter(pk__gt=chunk[-1][0])
 
 
-def _lacks_index(alias: str, field: Field[Any, Any]) -> bool:
-    """Ask the database, because an index may have been made without the model."""
+def _has_primary_key(alias: str, field: Field[Any, Any]) -> bool:
+    """Ask the database, because a model may stand for a view. Its ids may repeat, so it cannot be read in chunks."""
     connection = connections[alias]
     with connection.cursor() as cursor:
         constraints = connection.introspection.get_constraints(cursor, field.model._meta.db_table).values()
-    if not any(each["primary_key"] for each in constraints):
-        return False  # A view shows no indexes, and cannot be read in chunks.
-    indexes = [each for each in constraints if each["index"] or each["unique"] or each["primary_key"]]
-    return not any(index["columns"][:1] == [field.column] for index in indexes)
+    return any(each["primary_key"] for each in constraints)
 
 
 def _convert(listed: Iterable[str], field: Field[Any, Any]) -> list[tuple[str, Any]]:

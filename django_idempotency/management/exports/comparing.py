@@ -49,7 +49,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--field",
         action="append",
         metavar="APP.MODEL.FIELD",
-        help="where you store FILE's values; may be repeated. Without an index, the field's whole table is read",
+        help="where you store FILE's values; may be repeated. The field's whole table may be read",
     )
 
 

@@ -62,6 +62,7 @@ STRIPE = Format(
         **_failed("requires_action", "requires_confirmation", "requires_payment_method"),
         "refunded": Kind.REFUNDED,
     },
+    payment_heading="id",  # Exports that overlap list a charge twice.
 )
 
 # For comparing by Checkout session. A shop books a session only if it keeps the money, so these need no booking.

@@ -9,7 +9,6 @@ from uuid import uuid4
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, models
-from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.monitoring import accounting
 from tests.support.databases.rows_read import count_rows_read
@@ -17,10 +16,12 @@ from tests.support.databases.rows_read import count_rows_read
 pytestmark = pytest.mark.wide
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def small_chunks(monkeypatch):
     monkeypatch.setattr(accounting, "_CHUNK", 10)
-    monkeypatch.setattr(accounting, "_INDEXED_CHUNK", 2)
+    monkeypatch.setattr(accounting, "_MAX_PARAMETERS", 10)
+    if connection.features.max_query_params:
+        monkeypatch.setattr(connection.features, "max_query_params", 10)
 
 
 def find_unaccounted(model, lines):
@@ -35,6 +36,7 @@ def find_unaccounted(model, lines):
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="needs the statistics of PostgreSQL")
+@pytest.mark.usefixtures("small_chunks")
 def test_without_an_index_ten_times_the_lines_and_rows_are_about_ten_times_as_many_rows_read(make_model):
     def count(lines):
         model = make_model(f"Order{lines}", charge=models.CharField(max_length=40))
@@ -50,19 +52,21 @@ def test_without_an_index_ten_times_the_lines_and_rows_are_about_ten_times_as_ma
     assert 0 < count(2000) <= 12 * count(200)
 
 
-@pytest.mark.parametrize("columns", ["charge", "charge, name", "name, charge"])
-def test_only_the_listed_values_are_fetched_if_an_index_begins_with_the_column(make_model, columns):
-    model = make_model(charge=models.CharField(max_length=40))
-    model.objects.create(charge="ch_0")
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="needs the statistics of PostgreSQL")
+@pytest.mark.parametrize(
+    ("has_index", "lines", "most_rows"), [(True, 30_000, 90_000), (False, 30_000, 90_000), (True, 20, 100)]
+)
+def test_the_table_is_read_at_most_three_times_and_a_short_list_uses_the_index(make_model, has_index, lines, most_rows):
+    model = make_model(charge=models.CharField(max_length=40, db_index=has_index))
+    model.objects.bulk_create(model(charge=f"ch_{number}") for number in range(1, 30_001))
     with connection.cursor() as cursor:
-        cursor.execute(f"CREATE INDEX made_by_hand ON {model._meta.db_table} ({columns})")
-    charges = [f"ch_{number}" for number in range(30)]
-    with CaptureQueriesContext(connection) as queries:
-        assert find_unaccounted(model, charges) == charges[1:]
-    fetches_all = any("charge" in each["sql"] and "WHERE" not in each["sql"] for each in queries)
-    assert fetches_all == (columns == "name, charge")
+        cursor.execute(f"ANALYZE {model._meta.db_table}")
+    charges, findings = [f"ch_{number}" for number in range(lines)], []
+    assert 0 < count_rows_read(model, lambda: findings.extend(find_unaccounted(model, charges))) <= most_rows
+    assert findings == ["ch_0"]
 
 
+@pytest.mark.usefixtures("small_chunks")
 def test_a_view_whose_ids_repeat_loses_no_row(make_model):
     model = make_model(charge=models.CharField(max_length=40))
     charges = [f"ch_{number}" for number in range(30)]
@@ -91,6 +95,7 @@ ID = uuid4()
     ],
     ids=["text", "uuid", "integer", "json"],
 )
+@pytest.mark.usefixtures("small_chunks")
 def test_a_long_list_has_the_same_findings_as_a_short_one(make_model, field, stored, booked, lost, others):
     model = make_model(charge=field.clone())
     model.objects.bulk_create(model(charge=value) for value in stored)
