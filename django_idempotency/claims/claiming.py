@@ -27,6 +27,7 @@ from ..core.errors import (
     IdempotencyError,
     InProgress,
     Interrupted,
+    KeyLocked,
     KeyReused,
     StoreUnavailable,
     TooLate,
@@ -37,7 +38,7 @@ from ..core.headers import PACKED, PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
-from ..core.scope import endpoint_of
+from ..core.scope import endpoint_of, is_of_function
 from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
@@ -62,6 +63,9 @@ logger = logging.getLogger("django_idempotency")
 
 _POLL_INTERVAL = 0.1
 """Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
+
+MOST_MISMATCHES = 10
+"""After so many 422s, a sealed record is locked. The view cannot count them, and each may test a guess of a PIN."""
 
 
 class Replay(NamedTuple):
@@ -226,6 +230,8 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
 def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> bool:
     """Return whether the record is a refusal that the request may replace, because its content has not run yet."""
     if not corrections.may_correct(record, attempt) or attempt.policy.mode is IdempotencyMode.PHASED:
+        return False
+    if _is_locked(record):
         return False
     return not any(_may_be_same_request(refused, attempt, request) for refused in corrections.list_refused(record))
 
@@ -414,14 +420,22 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     """Return the response of a record that belongs to this request, or None if the record is in flight.
 
     :raises Interrupted: also for another request, because a 422 would invite a new key.
+    :raises KeyLocked: also for a true retry, because its replay would confirm a guess.
     """
     if record.is_interrupted:
         raise Interrupted
+    if _is_locked(record):
+        raise KeyLocked
     if record.response is not None and record.missing_secret:
         # Not 503: the client would retry until the record has expired, and the request would run again.
         logger.error("%s cannot be replayed: %s.", record.id, record.missing_secret)
         return Replay(record.response)
-    _check_same_request(record, attempt, request)
+    try:
+        _check_same_request(record, attempt, request)
+    except KeyReused:
+        if record.response is not None and not is_of_function(record.scope):
+            _count_mismatch(record, attempt)
+        raise
     if record.response is None:
         return None
     if record.fingerprint_scheme == SCHEME_OF_FORMAT_1:
@@ -430,6 +444,25 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     if PACKED_BY in dict(response.headers):
         response = load_hook(UNPACK_BY_OPERATION)(response, attempt.policy)
     return Replay(response, record.mode is IdempotencyMode.PHASED)
+
+
+def _is_locked(record: Record) -> bool:
+    return record.sweeps <= -MOST_MISMATCHES  # See storage/mismatches.py.
+
+
+def _count_mismatch(record: Record, attempt: Claim) -> None:
+    """Count a 422, and commit, because the refusal would roll the count back.
+
+    :raises KeyLocked: other requests have reached the limit since the record was read.
+    """
+    from ..storage.mismatches import count_mismatch  # A request that succeeds needs no query by the ORM.
+
+    attempt.transactions.open()
+    is_counted = count_mismatch(attempt.store.alias, record, MOST_MISMATCHES)
+    attempt.transactions.isolate_hooks()
+    attempt.transactions.commit()
+    if not is_counted:
+        raise KeyLocked from None
 
 
 def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:

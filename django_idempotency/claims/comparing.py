@@ -54,8 +54,12 @@ def check_same_request(record: Record, row: ClaimRow, request: KeyedRequest, rul
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
     if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
         return
-    if record.fingerprint not in list_fingerprints(scheme, record.fingerprint, request, _contents_of(request), rules):
+    if not has_fingerprint(request, scheme, record.fingerprint, rules):
         raise build_key_reused(is_unfinished=record.response is None, exact_part=_name_exact_part(request, rules))
+
+
+def has_fingerprint(request: KeyedRequest, scheme: int, recorded: bytes, rules: FingerprintRules) -> bool:
+    return recorded in list_fingerprints(scheme, recorded, request, _contents_of(request), rules)
 
 
 def list_fingerprints(

@@ -207,6 +207,22 @@ class TooLate(IdempotencyError):
         self.members = {"age_seconds": round(age), "retention_seconds": round(retention)}
 
 
+class KeyLocked(IdempotencyError):
+    """A finished record has refused too many other requests, which may have been guesses of a secret in the first."""
+
+    status = 410  # Not 422, which invites a new key, and not 409, which clients repeat.
+    outcome = RequestOutcome.MISMATCH
+    slug = "key-locked"
+    title = "This idempotency key was used for too many different requests"
+    detail = (
+        "Nothing was executed this time. The first request with this key may have taken effect, and its response is no "
+        "longer sent. Do not repeat it with a new key, but find out its outcome by other means."
+    )
+
+
+_OTHER_REQUEST = "The first request with this key had other content, or went to another host."
+
+
 class KeyReused(IdempotencyError):
     """The key has a record of a request with other content, or of a call with other arguments."""
 
@@ -214,7 +230,7 @@ class KeyReused(IdempotencyError):
     outcome = RequestOutcome.MISMATCH
     slug = "key-reused"
     title = "This idempotency key was used for a different request"
-    detail = "The first request with this key had other content. Send a new key for a new intent."
+    detail = f"{_OTHER_REQUEST} A retry must keep its key, content and host. Send a new key only for a new request."
 
     is_unfinished = False
     """Whether the first request may still take effect. A new key could then repeat that effect."""
@@ -224,7 +240,7 @@ class KeyReused(IdempotencyError):
         error = cls()
         error.is_unfinished, error.members = True, {"unfinished": True}
         error.detail = (
-            "The first request with this key had other content. It is unfinished, and may still take effect. "
+            f"{_OTHER_REQUEST} It is unfinished, and may still take effect. "
             "Keep the key, and repeat the first request unchanged to get its outcome."
         )
         return error
@@ -242,7 +258,7 @@ def build_key_reused(*, is_unfinished: bool, exact_part: str | None) -> KeyReuse
     if is_unfinished:
         error.detail = f"{error.detail} {rule}"
     else:
-        error.detail = f"The first request with this key had other content. {rule} Only a new intent needs another key."
+        error.detail = f"{_OTHER_REQUEST} {rule} Only a new request needs another key."
     return error
 
 

@@ -16,4 +16,6 @@ Today's code writes format 9, which adds:
   nothing. The claim has its retention in ``stale_after``.
 - An unfinished record of that mode, or of PHASED mode, has its method and path in ``response_body``, encrypted.
 - A deferred message may be of another queue, or a call of a Celery task that takes a lock. Format 8 leaves it unsent.
+- A sealed record counts its 422s in ``sweeps``, from -1 down to -10, where it is locked. Format 8 ignores that column
+  of a sealed record, so its workers still replay it, and count nothing.
 """

@@ -104,7 +104,7 @@ def _advise(error: errors.IdempotencyError) -> tuple[str, str] | None:
             "processed before you send it again."
         )
         return _("Please reload this page in a moment"), text
-    if isinstance(error, errors.Interrupted):
+    if isinstance(error, errors.Interrupted | errors.KeyLocked):
         text = _("Check first whether it was processed. If it was not, open its page anew, and send it again.")
         return _("This form may or may not have been processed"), text
     if isinstance(error, errors.KeyReused) and error.is_unfinished:

@@ -50,6 +50,7 @@ from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_par
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .senders import read_sender
+from .special_cases.renamed_views import under_former_name
 
 logger = logging.getLogger("django_idempotency")
 
@@ -151,6 +152,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
             from .special_cases.deliveries import as_delivery
 
             keyed = as_delivery(keyed, request, policy)
+        keyed = under_former_name(keyed, policy)
     except DatabaseFailure as error:
         refuse_outage(error)
         raise

@@ -22,6 +22,7 @@ PUBLISHED = {
     "anonymous-scope": 403,
     "invalid-signature": 403,
     "method-not-allowed": 405,
+    "key-locked": 410,
     "key-reused": 422,
     "in-progress": 409,
     "lease-lost": 409,

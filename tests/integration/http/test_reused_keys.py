@@ -1,0 +1,116 @@
+"""What a key answers to other requests: a 422 that invites no second run, and after ten of them the same to all."""
+
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
+
+import pytest
+from django.contrib.auth.models import Group
+from django.db import connection
+from django.http import JsonResponse
+from django.test import Client
+from django.urls import path
+
+from django_idempotency import IdempotencyMode, KeyReused
+from django_idempotency.claims import claiming
+from django_idempotency.functions import once
+from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
+
+pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.urls(__name__)]
+
+RIGHT = 4711
+
+
+def pay(request):
+    Group.objects.create(name=f"attempt {Group.objects.count()}")
+    return JsonResponse({}, status=201 if request.POST["pin"] == str(RIGHT) else 400)
+
+
+MODES = [mode.value for mode in IdempotencyMode if mode is not IdempotencyMode.PHASED]
+urlpatterns = [path(mode, idempotent_view(mode=IdempotencyMode(mode), scope=lambda _: "ann")(pay)) for mode in MODES]
+
+
+def send(pin, mode="atomic", **headers):
+    return Client().post(f"/{mode}", {"pin": pin}, headers={"Idempotency-Key": "k", **headers})
+
+
+@pytest.mark.parametrize("atomic_requests", [False, True])
+@pytest.mark.parametrize("mode", MODES)
+def test_after_ten_wrong_pins_the_right_one_gets_the_same_answer(mode, atomic_requests, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", atomic_requests)
+    assert send(RIGHT, mode).status_code == 201
+    assert [send(pin, mode).status_code for pin in range(9)] == [422] * 9
+    assert send(RIGHT, mode)["Idempotent-Replayed"] == "true"
+    assert send(9, mode).status_code == 422
+    wrong, right = send(10, mode), send(RIGHT, mode)
+    assert (wrong.status_code, right.status_code) == (410, 410)
+    assert (wrong.content, dict(wrong.headers)) == (right.content, dict(right.headers))
+    assert right.json()["type"].endswith("key-locked")
+    # By these headers, the clients of the manual would repeat it, or take it for a refusal and make a new key.
+    assert right["Content-Type"] == "application/problem+json"
+    assert not {"Retry-After", "Idempotent-Replayed"} & set(right.headers)
+    assert Group.objects.count() == 1
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="its transactions take turns")
+@pytest.mark.parametrize("mode", ["atomic", "leased"])
+def test_guesses_that_have_all_read_the_record_share_the_last_422s(mode, monkeypatch):
+    send(RIGHT, mode)
+    for pin in range(8):
+        send(pin, mode)
+    together, check = Barrier(5, timeout=20), claiming.check_same_request
+    monkeypatch.setattr(claiming, "check_same_request", lambda *args: (together.wait(), check(*args)))
+
+    def guess(pin):
+        try:
+            return send(pin, mode).status_code
+        finally:
+            connection.close()
+
+    with ThreadPoolExecutor(5) as pool:
+        assert sorted(pool.map(guess, range(100, 105))) == [410, 410, 410, 422, 422]
+
+
+def test_a_record_that_was_swept_allows_no_more_guesses_than_another():
+    send(RIGHT)
+    IdempotencyKey.objects.update(sweeps=7)
+    assert [send(pin).status_code for pin in range(11)] == [422] * 10 + [410]
+
+
+def test_a_locked_key_tells_the_sender_of_a_form_to_check_first():
+    for pin in (RIGHT, *range(10)):
+        send(pin)
+    assert "may or may not have been processed" in send(RIGHT, Accept="text/html").text
+
+
+def test_corrections_do_not_lock_a_key():
+    assert [send(pin).status_code for pin in (*range(12), RIGHT, RIGHT)] == [400] * 12 + [201, 201]
+
+
+def test_a_locked_refusal_cannot_be_corrected(settings):
+    settings.ALLOWED_HOSTS = ["*"]
+    send(0)
+    assert [send(pin, Host="other.test").status_code for pin in range(10)] == [422] * 10
+    assert [send(pin).status_code for pin in (0, RIGHT)] == [410, 410]
+
+
+@once(key=lambda amount: "k")
+def book(amount):
+    return amount
+
+
+def test_calls_of_a_function_with_other_arguments_do_not_lock_its_key():
+    book(100)
+    for amount in range(12):
+        with pytest.raises(KeyReused):
+            book(amount)
+    assert book(100) == 100
+
+
+def test_a_retry_at_another_host_is_told_of_the_host_and_to_keep_its_key(settings):
+    settings.ALLOWED_HOSTS = ["*"]
+    send(RIGHT, Host="api.test")
+    refused = send(RIGHT, Host="fallback.test")
+    assert refused.status_code == 422
+    assert "another host" in refused.json()["detail"]
+    assert "a new key only for a new request" in refused.json()["detail"]
