@@ -11,6 +11,8 @@ from struct import Struct
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from django.core.exceptions import ImproperlyConfigured
+
 from ..conf import current
 from ..core.encryption_keys import ID_SIZE, EncryptionKey
 from ..core.errors import LoggableError
@@ -59,9 +61,13 @@ def _make_cipher(key: EncryptionKey, hour: float) -> tuple[bytes, AESGCM]:  # no
 
 @lru_cache  # All values that a process writes within an hour have one salt.
 def _derive_cipher(key: EncryptionKey, salt: bytes) -> AESGCM:
-    # A process that never meets a key starts faster without the library.
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
+    try:  # A process that never meets a key starts faster without the library.
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    except ImportError as error:
+        raise ImproperlyConfigured(
+            "The library cryptography cannot be imported. It works in only one interpreter of a process, so under "
+            "mod_wsgi, give each site its own WSGIDaemonProcess, and set WSGIApplicationGroup %{GLOBAL}."
+        ) from error
     return AESGCM(key.derive_cipher_key(salt))
 
 
@@ -78,9 +84,9 @@ def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
         raise CannotDecrypt(_DAMAGED)
     head, ciphertext = data[: _HEAD.size], memoryview(data)[_HEAD.size :]  # A body may be too large to copy.
     _, key_id, salt, nonce = _HEAD.unpack(head)
+    cipher = _derive_cipher(require_key(key_id), salt)  # First, because it explains an import that fails.
     from cryptography.exceptions import InvalidTag
 
-    cipher = _derive_cipher(require_key(key_id), salt)
     try:
         return cipher.decrypt(nonce, ciphertext, head + bound_to.encode())
     except InvalidTag:
