@@ -384,7 +384,8 @@ class TransactionalClaim(Claim):
         """Return what ``decide`` needs. If the view has raised and its writes must not stay, undo them first."""
         self._update_health()
         # After a deadlock outside the view's own blocks, MariaDB has silently rolled back the whole transaction.
-        may_have_lost_writes = self.health.had_operational_error and self.writes.has_failed_query
+        has_failed_query = self.writes.has_failed_query and not self.guards.has_contained_failures
+        may_have_lost_writes = self.health.had_operational_error and has_failed_query
         keeps_writes = result.is_refusal and not ruling.forces_release and not may_have_lost_writes
         is_released_anyway = result.status >= 400 and ruling.decision is Decision.RELEASE
         is_raised = result.exception is not None

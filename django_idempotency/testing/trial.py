@@ -419,8 +419,8 @@ _COUNT = (
     "with errors has status 200 too."
 )
 _CORRECT = (
-    "Send a request that the endpoint accepts. If the status is 500, read the log. A view that catches a database "
-    "error needs an atomic() block around the statement."
+    "Send a request that the endpoint accepts. If the status is 500, read the log. A view that catches the error of "
+    "a read needs an atomic() block around that query."
 )
 _COUNT_ONE = (
     "Let effects() count what one request creates once. Create it in the handler, because decorators above the "

@@ -36,6 +36,9 @@ Execute = Callable[..., Any]
 class LikeAutocommit(db.TransparentWrapper):
     """An execute wrapper on the connection of a claim, from the start of its handler until ``stop``."""
 
+    may_have_lost_writes = False
+    """Whether a failure may have taken more than itself, as a deadlock does. Django's flag is set by others too."""
+
     def __init__(self, connection: Any, writes: Writes) -> None:
         self._connection, self._writes = connection, writes
         self._is_postgresql = connection.vendor == "postgresql"
@@ -70,8 +73,12 @@ class LikeAutocommit(db.TransparentWrapper):
         try:
             return self._execute(execute, sql, params, many, context, is_wrapped=needs_savepoint)
         except DatabaseFailure as error:
-            if _is_lasting(error) and (self._savepoint or not is_in_block):
+            if is_in_block and not self._savepoint:
+                raise  # The view's own block rolls back.
+            if _is_lasting(error):
                 self._undo_statement(has_savepoint=needs_savepoint, had_errors=had_errors)
+            else:
+                self.may_have_lost_writes = True
             raise
 
     def _execute(
@@ -106,11 +113,13 @@ class LikeAutocommit(db.TransparentWrapper):
                 execute_unwrapped(self._connection, f"ROLLBACK TO {_SAVEPOINT}; RELEASE {_SAVEPOINT}")
         if self._savepoint or status_of(self._connection) != IN_ERROR:
             db.set_errors(self._connection, had_errors)  # The error of a trigger, for example, is no outage.
+        else:
+            self.may_have_lost_writes = True
 
     def _forgive(self, error: BaseException) -> None:
         """Take back Django's verdict that a failed ``save()`` has broken the transaction."""
         connection = self._connection
-        is_intact = not db.had_errors(connection) and status_of(connection) != IN_ERROR
+        is_intact = not self.may_have_lost_writes and status_of(connection) != IN_ERROR
         if is_intact and db.count_blocks(connection) == self._depth and not is_in_broken_transaction(error):
             connection.set_rollback(False)
 
@@ -126,11 +135,15 @@ class LikeAutocommit(db.TransparentWrapper):
             self._unsent.append(connection.ops.savepoint_create_sql(self._savepoint))
             self._writes.note_statement(connection, self._unsent[-1])
 
-    def _roll_back(self, connection: Any, roll_back: Callable[[str], None], savepoint: str) -> None:
-        if savepoint == self._savepoint and db.had_errors(connection):
+    def _roll_back(self, _connection: Any, roll_back: Callable[[str], None], savepoint: str) -> None:
+        if savepoint == self._savepoint and self.may_have_lost_writes:
             self._savepoint = None
             raise TransactionManagementError  # Django then marks the whole transaction for rollback.
-        roll_back(savepoint)
+        try:
+            roll_back(savepoint)
+        except DatabaseFailure:  # After a deadlock, MariaDB has no savepoint left.
+            self.may_have_lost_writes = True
+            raise
 
     def _release(self, connection: Any, release: Callable[[str], None], savepoint: str) -> None:
         if savepoint != self._savepoint:

@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 class ConnectionGuards:
     """The guards of one claim, on the connection of its key and on those of its other transactions."""
 
+    has_contained_failures = False
+    """Whether no failed statement has taken other writes with it. That is known after ``prepare_end``."""
+
     def __init__(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions, scope: str) -> None:
         self._connection = connection
         self._transactions = transactions
@@ -54,6 +57,7 @@ class ConnectionGuards:
         autocommit, self._autocommit = self._autocommit, None
         if autocommit:
             autocommit.stop()
+            self.has_contained_failures = len(self._transactions.blocks) == 1 and not autocommit.may_have_lost_writes
 
     def keep_locks(self) -> None:
         """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""

@@ -132,6 +132,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "unlock after a rollback": (
         Edit("transactions/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),
     ),
+    "write that fails alone": (Edit("transactions/autocommit.py", "connection.set_rollback(False)", "pass"),),
+    "end of a local setting": (Edit("transactions/autocommit.py", "write_values(connection, replaced)", "pass"),),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/comparing.py", "if record.fingerprint not in ", "if False and not "),),
     "sender in the fingerprint": (Edit("core/senders.py", "digest + _write(sender)", "digest"),),
@@ -243,6 +245,8 @@ EXPECTED_IN = {
     "reach of the second look": "tests/acceptance/concurrency/test_partitions.py",
     "lock until the commit": "tests/acceptance/scenarios/test_advisory_locks.py",
     "unlock after a rollback": "tests/acceptance/scenarios/test_advisory_locks.py",
+    "write that fails alone": "tests/acceptance/scenarios/test_like_autocommit.py",
+    "end of a local setting": "tests/acceptance/scenarios/test_like_autocommit.py",
     "savepoint": "tests/acceptance/scenarios/test_table.py",
     "fingerprint": "tests/acceptance/scenarios/test_table.py",
     "sender in the fingerprint": "tests/acceptance/scenarios/test_senders.py",

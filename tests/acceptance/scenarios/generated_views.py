@@ -16,7 +16,7 @@ from rest_framework import exceptions
 
 from tests.support.sites.modes import TRANSACTIONAL
 
-from .kinds_of_write import READS, execute, list_writes, unique
+from .kinds_of_write import FAILING_WRITES, READS, execute, list_writes, unique
 from .table import api_exception
 from .ways import PLAIN, WAYS, Reply
 
@@ -66,13 +66,27 @@ class Generator:
         self.atomic_requests = self.way != "async_function" and self.random.random() < 0.3
         self.view = View()
         self._queued = set()
-        makers = self.list_makers()
+        makers = self.list_makers() + self.list_failing_makers()
         for position in range(self.random.randint(0, 4)):
             self.view.steps.append(self.random.choice(makers)(f"step{position}"))
         self.view.steps.append(self.end())
 
     def list_makers(self):
         return [self.write] * 3 + [self.read, self.queue, self.queue, self.hook, self.undone_block, self.alert]
+
+    def list_failing_makers(self):
+        """Under ATOMIC_REQUESTS, a failed write breaks the transaction without a key too."""
+        return [] if self.atomic_requests else [self.failed_write] * 5
+
+    def failed_write(self, _):
+        write = self.choose(FAILING_WRITES)
+
+        def step():
+            with suppress(DatabaseError, LookupError):
+                write()
+                raise AssertionError("The write has not failed.")
+
+        return step
 
     def choose(self, options):
         name = self.random.choice([*options])
@@ -177,6 +191,9 @@ class UnreviewedGenerator(Generator):
     def list_makers(self):
         more = [self.call, self.locked_write, self.caught_error, self.second_database]
         return super().list_makers() + more * 2
+
+    def list_failing_makers(self):
+        return []  # It has caught_error(), also under ATOMIC_REQUESTS.
 
     def call(self, label):
         self.view.names.append("outside call")

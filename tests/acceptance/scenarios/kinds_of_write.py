@@ -3,10 +3,11 @@
 from contextlib import contextmanager
 from uuid import uuid4
 
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, Permission
 from django.db import connection, transaction
 from django.db.models import F, Value
 from django.db.models.functions import Concat
+from django.db.models.signals import m2m_changed, post_delete
 from psycopg import sql
 
 INSERT = "INSERT INTO auth_group (name) VALUES (%s)"
@@ -151,3 +152,34 @@ READS = {
     "own rollback": undo_own_write,
 }
 """What looks like a write, and leaves nothing."""
+
+
+def find_spare():
+    return Group.objects.filter(name__startswith="spare").first()
+
+
+@contextmanager
+def failing_receiver(signal):
+    def receive(action="post", **_):
+        if action.startswith("post"):
+            Group.objects.create(name=unique("receiver"))
+            raise LookupError
+
+    signal.connect(receive)
+    try:
+        yield
+    finally:
+        signal.disconnect(receive)
+
+
+FAILING_WRITES = {
+    "failed create": lambda: Group.objects.create(name=find_spare().name),
+    "failed update": lambda: Group.objects.filter(name__startswith="count").update(name=find_spare().name),
+    "failed bulk_create": lambda: Group.objects.bulk_create([Group(name="twice"), Group(name="twice")], batch_size=1),
+    "failed INSERT": lambda: execute(INSERT, find_spare().name),
+    "write to a missing table": lambda: execute("DELETE FROM no_such_table"),
+    "failed delete": failing_receiver(post_delete)(lambda: find_spare().delete()),
+    "failed add": failing_receiver(m2m_changed)(lambda: find_spare().permissions.add(Permission.objects.first())),
+    "failure in an own block": lambda: transaction.atomic(execute)("DELETE FROM no_such_table"),
+}
+"""Each raises ``DatabaseError`` or ``LookupError``, and leaves nothing in autocommit."""

@@ -574,11 +574,10 @@ BROKEN = [
     scenario(
         "a conflict that the database found, caught and returned",
         catches_integrity_error(409),
-        undone(409),
+        fresh(409),
         replayed(409),
+        steps_in_atomic_requests=(undone(409), replayed(409)),
         transactional=True,
-        in_test_case=True,
-        needs_postgres=True,
     ),
     scenario(
         "a conflict that was caught inside a savepoint",

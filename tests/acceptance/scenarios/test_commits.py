@@ -409,9 +409,11 @@ class TestLostAnswers:
         def stay_away(self, parameters):
             raise OperationalError("connection refused")
 
+        backend = type(connections["default"])  # While the view runs, the connection has a subclass of it.
+
         def handle(call):
             cut_commit(done=True)
-            monkeypatch.setattr(type(connections["default"]), "get_new_connection", stay_away)
+            monkeypatch.setattr(backend, "get_new_connection", stay_away)
             return answers()(call)
 
         site.add(viewset(Handling(handle), {}))

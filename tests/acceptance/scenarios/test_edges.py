@@ -32,7 +32,9 @@ def says(statement):
 
 
 class TestTransactionsByHand:
-    def test_a_block_without_a_savepoint_that_fails_spoils_the_whole(self, site, mode):
+    def test_a_block_without_a_savepoint_that_fails_spoils_an_atomic_request(self, site, in_atomic_requests, mode):
+        in_atomic_requests()
+
         def handle(call):
             effect()
             with contextlib.suppress(LookupError), transaction.atomic(savepoint=False):

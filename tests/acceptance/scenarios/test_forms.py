@@ -102,13 +102,16 @@ def test_a_view_that_calls_another_system_redirects_too(site):
     assert_replays(site.send(body=b"amount=10", content_type=FORM), first)
 
 
-def test_a_form_whose_error_the_database_found_leaves_the_key_free(site, mode):
+@pytest.mark.parametrize("atomic_requests", [True, False], ids=["ATOMIC_REQUESTS", ""])
+def test_a_form_whose_error_the_database_found_leaves_the_key_free(site, in_atomic_requests, mode, atomic_requests):
     """Its template may query, as it may without a key, where Django renders it behind the transaction."""
+    in_atomic_requests(atomic_requests)
+    taken = effect()
 
     def order(request):
-        form, row = Order(request.POST), effect()
+        form = Order(request.POST)
         try:
-            Transfer(pk=row.pk, kind=Transfer.Kind.DEPOSIT).save(force_insert=True)
+            Transfer(pk=taken.pk, kind=Transfer.Kind.DEPOSIT).save(force_insert=True)
         except IntegrityError:
             form.add_error(None, "There is one already.")
         return page(request, form)
@@ -116,7 +119,7 @@ def test_a_form_whose_error_the_database_found_leaves_the_key_free(site, mode):
     site.add(idempotent_view(mode=mode, endpoint="order")(order))
     response = site.send(body=b"amount=10", content_type=FORM)
     assert (response.status_code, b"There is one already." in response.content) == (200, True)
-    assert (rows(), records()) == (0, 0)
+    assert (rows(), records()) == (1, 0)
 
 
 def test_a_form_whose_error_was_undone_by_a_block_of_the_view_leaves_the_key_free(site, mode):

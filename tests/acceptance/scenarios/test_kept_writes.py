@@ -319,6 +319,7 @@ def test_a_missing_parent_gets_the_answer_of_the_projects_exception_handler(site
 
 
 @wide
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="the view holds the only lock, and waits for none")
 def test_a_time_out_outside_the_views_own_block_releases_the_key(site, mode):
     def time_out():
         with pytest.raises(OperationalError), connection.cursor() as cursor:
@@ -331,7 +332,6 @@ def test_a_time_out_outside_the_views_own_block_releases_the_key(site, mode):
 TIME_OUT = {
     "postgresql": "SET LOCAL statement_timeout = 1; SELECT pg_sleep(5)",
     "mysql": "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205",
-    "sqlite": "SELECT no_such_column",
 }
 
 

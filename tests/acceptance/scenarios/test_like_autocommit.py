@@ -156,3 +156,22 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
     inside, after, work_mem = site.send().json()
     run("RESET app.person; RESET app.kept")
     assert (inside, after) == (["on", "root", "77MB", "yes"], ["", "ann", work_mem, "yes"])
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("status", [201, 409])
+@pytest.mark.parametrize("failing", ["create", "delete"])
+def test_a_write_fails_alone_after_an_error_in_a_block_of_the_view(site, mode, status, failing):
+    def handle(call):
+        effect()
+        with suppress(DatabaseError), transaction.atomic():
+            run("SELECT 1 FROM no_such_table")
+        with suppress(IntegrityError, KeyError):
+            FAILING[failing]()
+        return Reply(status)
+
+    Group.objects.create(name="used")
+    site.add(viewset(Handling(handle), {"mode": mode}))
+    first = site.send()
+    assert (first.status_code, rows(), Group.objects.count()) == (status, 1, 1)
+    assert_replays(site.send(), first)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from unittest import mock
 
 import pytest
-from django.db import IntegrityError, connection, transaction
+from django.db import DataError, connection, transaction
 from django.http import (
     FileResponse,
     HttpResponse,
@@ -421,9 +421,9 @@ class TestReferences:
             pytest.skip("the other databases undo a failed statement alone")
 
         def break_off(call):
-            with suppress(IntegrityError), connection.cursor() as cursor:
+            with suppress(DataError), connection.cursor() as cursor:
                 effect()
-                cursor.execute("INSERT INTO django_session VALUES (NULL, NULL, NULL)")
+                cursor.execute("SELECT 1/0")
             return HttpResponse("done")
 
         site.add(function(Handling(break_off, answers()), {}))

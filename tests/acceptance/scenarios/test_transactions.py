@@ -126,7 +126,8 @@ class TestUndoing:
         first = site.send()
         assert first.status_code == 402
         assert_replays(site.send(), first)
-        assert rows() == 0
+        assert rows() == (0 if atomic_requests else 1), "the view's own row stays as without a key"
+        assert not Transfer.objects.filter(memo__in=["half of an audit", "its task"])
 
     def test_a_renderer_may_query_after_the_framework_has_asked_for_a_rollback(self, site, in_atomic_requests, mode):
         class Queries(JSONRenderer):
@@ -139,7 +140,12 @@ class TestUndoing:
         assert (first.status_code, first.json()) == (402, {"rows": 0})
         assert_replays(site.send(), first)
 
-    def test_a_database_error_that_the_project_turns_into_a_conflict(self, site, settings, mode):
+    @pytest.mark.parametrize("atomic_requests", [True, False], ids=["ATOMIC_REQUESTS", ""])
+    def test_a_database_error_that_the_project_turns_into_a_conflict(
+        self, site, settings, in_atomic_requests, mode, atomic_requests
+    ):
+        in_atomic_requests(atomic_requests)
+
         def handler(error, context):
             if isinstance(error, IntegrityError):
                 error = api_exception(409)
@@ -155,7 +161,7 @@ class TestUndoing:
         first = site.send()
         assert first.status_code == 409
         assert_replays(site.send(), first)
-        assert (rows(), handling.entered) == (0, 1)
+        assert (rows(), handling.entered) == (0 if atomic_requests else 1, 1)
 
     def test_a_validation_error_is_released_whatever_it_is_rendered_as(self, site, settings):
         def handler(error, context):

@@ -5,7 +5,7 @@ from itertools import chain, count, islice, repeat
 
 import pytest
 from django.contrib.auth.models import Group, Permission
-from django.db import IntegrityError, connection, transaction
+from django.db import DatabaseError, IntegrityError, connection, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from rest_framework.decorators import api_view
 
@@ -46,12 +46,10 @@ def create_by_sql():
 
 
 @pytest.mark.parametrize("create", [create_by_orm, create_by_sql])
-@pytest.mark.parametrize("follows_advice", [False, True])
-def test_a_query_after_a_caught_integrity_error_needs_atomic(site, serve, caplog, create, follows_advice):
+def test_a_query_after_a_caught_integrity_error_needs_no_advice(site, serve, caplog, create):
     def create_or_get(request):
         try:
-            with transaction.atomic() if follows_advice else nullcontext():
-                create()
+            create()
         except IntegrityError:
             Group.objects.get(name="taken")
         return HttpResponse()
@@ -59,7 +57,22 @@ def test_a_query_after_a_caught_integrity_error_needs_atomic(site, serve, caplog
     create_by_orm()
     serve(create_or_get)
     statuses = [site.send(key).status_code for key in (None, "first", "second")]
-    if follows_advice or (create is create_by_sql and connection.vendor != "postgresql"):
+    assert (statuses, find_advice(caplog)) == ([200, 200, 200], [])
+
+
+@pytest.mark.parametrize("follows_advice", [False, True])
+def test_a_query_after_a_failed_read_needs_atomic_on_postgresql(site, serve, caplog, follows_advice):
+    def read_or_count(request):
+        try:
+            with transaction.atomic() if follows_advice else nullcontext(), connection.cursor() as cursor:
+                cursor.execute("SELECT 1 FROM no_such_table")
+        except DatabaseError:
+            Group.objects.count()
+        return HttpResponse()
+
+    serve(read_or_count)
+    statuses = [site.send(key).status_code for key in (None, "first", "second")]
+    if follows_advice or connection.vendor != "postgresql":
         assert (statuses, find_advice(caplog)) == ([200, 200, 200], [])
     else:
         (advice,) = find_advice(caplog)

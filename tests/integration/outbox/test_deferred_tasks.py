@@ -211,6 +211,7 @@ def test_in_a_broken_transaction_only_the_task_of_an_except_block_is_sent(shop):
         try:
             Group.objects.create(name="twice")
         except IntegrityError:
+            transaction.set_rollback(True)
             shop.notify.delay("alert")
         shop.notify.delay("dropped")
 

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
-from django.contrib.auth.models import Group
-from django.db import connection, connections
+from django.contrib.auth.models import Group, Permission
+from django.db import connection, connections, transaction
 from django.http import JsonResponse
 from django.test import Client
 from django.urls import path
@@ -30,6 +30,7 @@ from tests.support.databases.wire import Wire
 from tests.support.sites.modes import TRANSACTIONAL
 
 EFFECT = "auth_group"
+GUARDED_EFFECT = ["SAVEPOINT", EFFECT, "RELEASE SAVEPOINT"]
 CLAIM_AND_BEGIN = ["BEGIN", "claim", "COMMIT", "limit_silence"]
 SEAL_AND_COMMIT = ["SAVEPOINT", "seal", "COMMIT"]
 PLAIN_CLAIM = ["SAVEPOINT", "DELETE FROM idempotency_key_in_flight"]  # Of its statements, only these have words.
@@ -144,14 +145,41 @@ def test_a_fresh_request_in_atomic_mode_claims_in_one_and_seals_in_another(send)
     for way in WAYS:
         assert send(way(IdempotencyMode.ATOMIC)) == [
             ["BEGIN", "limit_silence", "claim", "SAVEPOINT"],
-            [EFFECT],
+            GUARDED_EFFECT,
             SEAL_AND_COMMIT,
         ]
 
 
 def test_a_fresh_request_in_leased_mode_claims_in_a_transaction_of_its_own(send):
     for way in WAYS:
-        assert send(way(IdempotencyMode.LEASED)) == [CLAIM_AND_BEGIN, [EFFECT], SEAL_AND_COMMIT]
+        assert send(way(IdempotencyMode.LEASED)) == [CLAIM_AND_BEGIN, GUARDED_EFFECT, SEAL_AND_COMMIT]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("mode", TRANSACTIONAL)
+def test_a_write_that_may_fail_alone_takes_no_further_round_trip(send, mode, subtests):
+    permission = Permission.objects.first()
+    writes = {
+        "create": lambda group: Group.objects.create(name=str(uuid4())),
+        "delete": lambda group: group.delete(),
+        "add": lambda group: group.permissions.add(permission),
+        "bulk_create": lambda group: Group.objects.bulk_create([Group(name=str(uuid4())) for _ in range(2)]),
+    }
+
+    @idempotent_view(mode=mode, scope=lambda request: "somebody", endpoint="protected")
+    def view(request):
+        write(groups.pop())
+        return JsonResponse({}, status=201)
+
+    for name, write in writes.items():
+        with subtests.test(name):
+            groups = [Group.objects.create(name=str(uuid4())) for _ in range(2)]
+            with Wire(connection) as wire, transaction.atomic():
+                write(groups.pop())
+            statements = [each for each in wire.round_trips if each not in (["BEGIN"], ["COMMIT"])]
+            _claim, *of_view, seal = send(view)
+            assert (len(of_view), seal) == (len(statements), SEAL_AND_COMMIT)
+            assert of_view[0][0] == "SAVEPOINT"
 
 
 @pytest.mark.wide

@@ -82,6 +82,7 @@ def pay_and_swallow(request):
     try:
         User.objects.create(username=request.user.username)
     except IntegrityError:
+        transaction.set_rollback(True)  # as a failed read does on PostgreSQL
         return pay_nothing(request)
 
 
