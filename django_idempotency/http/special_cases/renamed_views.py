@@ -2,8 +2,6 @@
 
 A name has *vanished* if it has recent counts or an unfinished record, and this code has no such view. Usually none has.
 A record under such a name is this request's if caller, key and fingerprint, which has method and path, are the same.
-
-A thread reads the names on connections of its own, so its failure cannot harm the transaction of a request.
 """
 
 from __future__ import annotations
@@ -16,36 +14,39 @@ from threading import Event, Thread
 from time import monotonic
 from urllib.parse import unquote
 
+from django.db.models import Value, functions
+from django.utils import timezone
+
 from ...claims.claiming import database_for
 from ...claims.comparing import has_fingerprint
 from ...claims.keyed_request import KeyedRequest
+from ...conf import current
 from ...core.errors import StoreUnavailable
+from ...core.keys import record_id
 from ...core.policy import ResolvedPolicy
 from ...core.processes import per_process
 from ...core.scope import endpoint_of, is_of_function
+from ...internals.django.querysets import read_uncached
 from ...internals.django.testing import within_test_environment
+from ...models import IdempotencyKey, OutcomeCount
+from ...notices import log_once
 from ...storage.encryption import CannotDecrypt
-from ...storage.endpoints import find_fingerprints, list_endpoints
 from ...transactions.connecting import background_round
+from ...transactions.state import time_limit
 from ..layers import dotted_path, own_attribute
 
-SECONDS_BETWEEN_LOOKS = 60.0
-"""During a deployment, the old workers go on counting."""
-
-FIRST_WAIT = 5.0
-"""Seconds that the first requests of a process wait for the names. Not for ever: a pool may have no connection left."""
+SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
+FIRST_WAIT = 5.0  # The first requests of a process wait for the names, but a pool may have no connection left.
 
 
 class _Names:
-    """What one process knows of the names of endpoints on one database."""
+    """The names of endpoints on one database. A thread reads them, so that no failure of that can harm a request."""
 
     def __init__(self, alias: str) -> None:
-        self._alias = alias
+        self._alias, self._has_looked = alias, Event()
+        self._next_look, self._wait_until = 0.0, monotonic() + FIRST_WAIT
         self._missing: set[str] = set()
         self._served: set[str] = set()  # No URLconf shows a name that get_idempotency_policy() chooses.
-        self._has_looked = Event()
-        self._next_look = 0.0
-        self._wait_until = monotonic() + FIRST_WAIT
 
     def list_vanished(self, served: str) -> set[str]:
         self._served.add(served)
@@ -58,9 +59,20 @@ class _Names:
 
     def _look(self) -> None:
         with background_round():
-            endpoints, is_complete = list_endpoints(self._alias)
-            missing = _without_routed({each for each in endpoints - self._served if _lacks_view(each)})
-            self._missing = missing if is_complete else missing | self._missing
+            # A killed worker loses its last counts, and an unfinished record can outlive all of them.
+            endpoint = functions.Substr("scope", functions.StrIndex("scope", Value(" ")) + 1)
+            unfinished = IdempotencyKey.objects.using(self._alias).filter(state="in_flight").values_list(endpoint)
+            since = timezone.now() - current().MAX_RETENTION
+            counts = OutcomeCount.objects.using(current().DATABASES[0]).filter(outcome="new", minute__gt=since)
+            names: set[str] = set()
+            for query in (unfinished, counts.values_list("endpoint")) if current().COUNTS else (unfinished,):
+                try:
+                    with time_limit(query.db):
+                        names.update(name for (name,) in read_uncached(query.distinct()))
+                except Exception:  # noqa: BLE001 - the other query may still work
+                    log_once("%s cannot be read, so a renamed view may go unnoticed.", query.model.__name__)
+                    names |= self._missing
+            self._missing = _without_routed(set(filter(_lacks_view, names - self._served)))
         self._has_looked.set()
 
 
@@ -75,12 +87,18 @@ def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedReque
     names = known.get(alias) or known.setdefault(alias, _Names(alias))
     principal, method = keyed.scope.removesuffix(endpoint), endpoint[endpoint.rindex(":") :]
     former = [principal + each for each in names.list_vanished(endpoint) if each.endswith(method)]
-    found = find_fingerprints(alias, [keyed.scope, *former], keyed.key) if former else {}
-    if keyed.scope in found:
+    if not former:
         return keyed
-    for scope, (scheme, recorded) in found.items():
+    from ...storage.dialects import Now
+
+    ids = [record_id(scope, keyed.key) for scope in (keyed.scope, *former)]
+    records = IdempotencyKey.objects.using(alias).filter(pk__in=ids).exclude(expires_at__lte=Now())
+    found = read_uncached(records.values_list("scope", "fingerprint_scheme", "fingerprint"))
+    if any(scope == keyed.scope for scope, *_ in found):
+        return keyed
+    for scope, scheme, recorded in found:
         with suppress(CannotDecrypt, StoreUnavailable):  # Nothing shows then that the record is of this view.
-            if has_fingerprint(keyed, scheme, recorded, policy.fingerprint) and database_for(policy, scope) == alias:
+            if has_fingerprint(keyed, scheme, bytes(recorded), policy.fingerprint):
                 return replace(keyed, scope=scope)
     return keyed
 
@@ -88,15 +106,13 @@ def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedReque
 def _lacks_view(endpoint: str) -> bool:
     """Return whether the name is a dotted path that leads to no view. Nothing is imported, since that runs code."""
     path = unquote(endpoint.partition(":")[0])
-    if is_of_function(endpoint) or "." not in path or "<" in path:  # <lambda> or <locals>
-        return False
     parts = path.split(".")
     for length in range(1, len(parts)):
         with suppress(AttributeError, KeyError):
             view = reduce(getattr, parts[length:], sys.modules[".".join(parts[:length])])
             if dotted_path(own_attribute(view, "cls") or view) == path:  # The old name may be an alias of the new one.
                 return False
-    return True
+    return "." in path and "<" not in path and not is_of_function(endpoint)  # "<" as in <lambda> or <locals>
 
 
 def _without_routed(endpoints: set[str]) -> set[str]:
