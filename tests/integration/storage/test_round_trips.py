@@ -212,7 +212,7 @@ def test_there_is_a_moment_between_seal_and_commit_where_a_test_asks_for_one(sen
     arm("after_seal:raise@/dev/null")  # which exists, so nobody is the first to make it
     try:
         for mode in TRANSACTIONAL:
-            assert send(through_mixin(mode))[1:] == [[EFFECT], ["seal"], ["COMMIT"]]
+            assert send(through_mixin(mode))[1:] == [GUARDED_EFFECT, ["seal"], ["COMMIT"]]
     finally:
         arm("")
 
@@ -280,6 +280,7 @@ def test_with_server_side_binding_nothing_travels(send, server_side_binding):
         ["BEGIN"],
         ["limit_silence", "claim"],
         ["SAVEPOINT"],
+        ["SAVEPOINT"],  # which lets the write fail alone
         [EFFECT],
         ["seal"],
         ["RELEASE SAVEPOINT"],
@@ -288,6 +289,7 @@ def test_with_server_side_binding_nothing_travels(send, server_side_binding):
     assert send(through_mixin(IdempotencyMode.LEASED)) == [
         ["claim"],
         ["BEGIN", "limit_silence"],
+        ["SAVEPOINT"],
         [EFFECT],
         ["seal"],
         ["COMMIT"],
