@@ -33,7 +33,7 @@ from ..core.errors import (
     TooLate,
     without_arguments,
 )
-from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_SENDER
+from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_SENDER, EventRules
 from ..core.headers import PACKED, PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -433,7 +433,9 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     try:
         _check_same_request(record, attempt, request)
     except KeyReused:
-        if record.response is not None and not is_of_function(record.scope):
+        # The payload of a webhook is not compared, so nothing can be guessed. A 410 could end its deliveries.
+        is_webhook = isinstance(attempt.policy.fingerprint, EventRules)
+        if record.response is not None and not is_of_function(record.scope) and not is_webhook:
             _count_mismatch(record, attempt)
         raise
     if record.response is None:

@@ -28,7 +28,7 @@ class RequestOutcome(str, Enum):
     """409: the first request with this key is running, or its outcome is unknown."""
 
     MISMATCH = "mismatch"
-    """422: the first request with this key had other content."""
+    """422: the first request with this key had other content. Also the 410 of a key that ten of these have locked."""
 
     MISSING_KEY = "missing_key"
     """The request had no key. It was refused, or ran unprotected if the policy does not require a key."""

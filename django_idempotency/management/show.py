@@ -167,7 +167,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "operation": record.operation,
         "recovery_point": record.recovery_point,
         "held_reason": record.held_reason,
-        "sweeps": record.sweeps,
+        "sweeps": max(0, record.sweeps),  # A sealed record counts its 422s there, below zero.
         "cause": record.cause,
         "given_up": record.given_up,
         "steps": [_facts_of_step(step) for step in record.steps or ()],

@@ -21,14 +21,13 @@ from django.db.transaction import TransactionManagementError
 
 from ..internals.django import db, db_blocks
 from ..internals.django.db_patches import Patches
-from ..internals.psycopg import IN_ERROR, as_text, status_of
+from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, as_text, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
 from .local_settings import Values, find_changed, read_values, write_values
 from .state import execute_unwrapped
 from .writes import Writes
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)*(INSERT|UPDATE|DELETE|MERGE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
-_SAVEPOINT = "SAVEPOINT idempotency_write"
 
 Execute = Callable[..., Any]
 
@@ -45,6 +44,7 @@ class LikeAutocommit(db.TransparentWrapper):
         self._depth = db.count_blocks(connection)
         self._savepoint: str | None = None
         """The savepoint that we have given to the open block."""
+        self._savepoints_named = 0
         self._unsent: list[str] = []
         """Statements on savepoints, which go with the next statement."""
         self._replaced: Values = {}
@@ -66,51 +66,63 @@ class LikeAutocommit(db.TransparentWrapper):
     def __call__(self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
         connection = self._connection
         is_in_block = db.count_blocks(connection) > self._depth
-        needs_savepoint = self._is_postgresql and not is_in_block and bool(_WRITE.match(as_text(sql, connection)))
+        savepoint = None
+        if self._is_postgresql and not is_in_block and _WRITE.match(as_text(sql, connection)):
+            savepoint = self._name_savepoint()
         if self._is_postgresql and is_in_block and not many:
             self._note_settings(sql, params)
         had_errors = db.had_errors(connection)
         try:
-            return self._execute(execute, sql, params, many, context, is_wrapped=needs_savepoint)
+            return self._execute(execute, sql, params, many, context, savepoint=savepoint)
         except DatabaseFailure as error:
-            if is_in_block and not self._savepoint:
-                raise  # The view's own block rolls back.
-            if _is_lasting(error):
-                self._undo_statement(has_savepoint=needs_savepoint, had_errors=had_errors)
-            else:
-                self.may_have_lost_writes = True
+            if _is_lasting(error) and (self._savepoint or not is_in_block):
+                self._undo_statement(savepoint, had_errors=had_errors)
             raise
 
     def _execute(
-        self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any], *, is_wrapped: bool
+        self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any], *, savepoint: str | None
     ) -> Any:
-        before, self._unsent = self._unsent, []
-        if is_wrapped:
-            before.append(_SAVEPOINT)
+        unsent, self._unsent = self._unsent, []
+        before = [*unsent, f"SAVEPOINT {savepoint}"] if savepoint else unsent
         if not before or status_of(self._connection) == IN_ERROR:
             return execute(sql, params, many, context)
         cursor = context["cursor"].cursor
         if self._may_join() and isinstance(sql, str) and not many and not getattr(cursor, "name", None):
-            after = f"\n; RELEASE {_SAVEPOINT}" if is_wrapped else ""  # The statement may end in a comment.
-            result = execute(f"{'; '.join(before)}; {sql}{after}", params, many, context)
+            after = f"\n; RELEASE SAVEPOINT {savepoint}" if savepoint else ""  # The statement may end in a comment.
+            try:
+                result = execute(f"{'; '.join(before)}; {sql}{after}", params, many, context)
+            except Exception:
+                if status_of(self._connection) == IN_TRANSACTION:  # The driver has refused a value, and sent nothing.
+                    self._unsent = unsent
+                raise
             for _ in before:
                 cursor.nextset()
             return result
         for statement in before:
             execute_unwrapped(self._connection, statement)
         result = execute(sql, params, many, context)
-        if is_wrapped:
-            self._unsent.append(f"RELEASE {_SAVEPOINT}")
+        if savepoint:
+            self._unsent.append(f"RELEASE SAVEPOINT {savepoint}")
         return result
+
+    def _name_savepoint(self) -> str:
+        """PostgreSQL runs no part of a text that has a syntax error, not even the ``RELEASE`` at its start.
+
+        A rollback to a name that was used before would then undo an earlier write. With a new name, it fails.
+        Django drops the on_commit hooks that have the name of a savepoint, so earlier hooks must have another.
+        """
+        if self._is_postgresql:
+            self._savepoints_named += 1
+        return f"idempotency_{self._savepoints_named}_{len(db.hooks_of(self._connection))}"
 
     def _may_join(self) -> bool:
         connection = self._connection
         return db.wrappers_of(connection)[-1] is self and db.supports_multiple_statements(connection)
 
-    def _undo_statement(self, *, has_savepoint: bool, had_errors: bool) -> None:
-        if has_savepoint and status_of(self._connection) == IN_ERROR:
+    def _undo_statement(self, savepoint: str | None, *, had_errors: bool) -> None:
+        if savepoint and status_of(self._connection) == IN_ERROR:
             with suppress(DatabaseFailure):  # The transaction stays broken.
-                execute_unwrapped(self._connection, f"ROLLBACK TO {_SAVEPOINT}; RELEASE {_SAVEPOINT}")
+                execute_unwrapped(self._connection, f"ROLLBACK TO SAVEPOINT {savepoint}; RELEASE SAVEPOINT {savepoint}")
         if self._savepoint or status_of(self._connection) != IN_ERROR:
             db.set_errors(self._connection, had_errors)  # The error of a trigger, for example, is no outage.
         else:
@@ -129,8 +141,7 @@ class LikeAutocommit(db.TransparentWrapper):
         connection = self._connection
         is_outermost = db.count_blocks(connection) == self._depth + 1
         if is_outermost and db_blocks.lacks_savepoint(connection) and not db.cannot_commit(connection):
-            # Django drops the on_commit hooks that have the id of a savepoint, so earlier ones must have another.
-            self._savepoint = f"idempotency_block_{len(db.hooks_of(connection))}"
+            self._savepoint = self._name_savepoint()
             db_blocks.give_savepoint(connection, self._savepoint)
             self._unsent.append(connection.ops.savepoint_create_sql(self._savepoint))
             self._writes.note_statement(connection, self._unsent[-1])

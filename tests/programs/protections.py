@@ -135,7 +135,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "write that fails alone": (Edit("transactions/autocommit.py", "connection.set_rollback(False)", "pass"),),
     "end of a local setting": (Edit("transactions/autocommit.py", "write_values(connection, replaced)", "pass"),),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
-    "fingerprint": (Edit("claims/comparing.py", "if record.fingerprint not in ", "if False and not "),),
+    "fingerprint": (Edit("claims/comparing.py", "if not has_fingerprint(", "if False and has_fingerprint("),),
     "sender in the fingerprint": (Edit("core/senders.py", "digest + _write(sender)", "digest"),),
     "encryption of responses": (
         Edit(

@@ -12,9 +12,11 @@ from dataclasses import replace
 from functools import reduce
 from threading import Event, Thread
 from time import monotonic
+from typing import Any
 from urllib.parse import unquote
 
-from django.db.models import Value, functions
+from django.db import connections
+from django.db.models import QuerySet, Value, functions
 from django.utils import timezone
 
 from ...claims.claiming import database_for
@@ -31,12 +33,12 @@ from ...internals.django.testing import within_test_environment
 from ...models import IdempotencyKey, OutcomeCount
 from ...notices import log_once
 from ...storage.encryption import CannotDecrypt
-from ...transactions.connecting import background_round
+from ...transactions.connecting import background_connection, background_round
 from ...transactions.state import time_limit
 from ..layers import dotted_path, own_attribute
 
 SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
-FIRST_WAIT = 5.0  # The first requests of a process wait for the names, but a pool may have no connection left.
+FIRST_WAIT = 5.0  # The first requests of a process wait for the names, but not for a database that hangs.
 
 
 class _Names:
@@ -67,13 +69,20 @@ class _Names:
             names: set[str] = set()
             for query in (unfinished, counts.values_list("endpoint")) if current().COUNTS else (unfinished,):
                 try:
-                    with time_limit(query.db):
-                        names.update(name for (name,) in read_uncached(query.distinct()))
+                    names |= _read_names(query)
                 except Exception:  # noqa: BLE001 - the other query may still work
                     log_once("%s cannot be read, so a renamed view may go unnoticed.", query.model.__name__)
                     names |= self._missing
             self._missing = _without_routed(set(filter(_lacks_view, names - self._served)))
         self._has_looked.set()
+
+
+def _read_names(query: QuerySet[Any, Any]) -> set[str]:
+    """Use no connection of the project's pool, because the requests that wait for the names may hold them all."""
+    with background_connection(query.db) as connection:
+        connections[query.db] = connection  # for this thread alone
+        with time_limit(query.db):
+            return {name for (name,) in read_uncached(query.distinct())}
 
 
 _names_by_alias = per_process(dict[str, _Names])

@@ -82,7 +82,7 @@ class Generator:
         write = self.choose(FAILING_WRITES)
 
         def step():
-            with suppress(DatabaseError, LookupError):
+            with suppress(DatabaseError, LookupError, UnicodeError):
                 write()
                 raise AssertionError("The write has not failed.")
 

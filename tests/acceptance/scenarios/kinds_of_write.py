@@ -177,9 +177,10 @@ FAILING_WRITES = {
     "failed update": lambda: Group.objects.filter(name__startswith="count").update(name=find_spare().name),
     "failed bulk_create": lambda: Group.objects.bulk_create([Group(name="twice"), Group(name="twice")], batch_size=1),
     "failed INSERT": lambda: execute(INSERT, find_spare().name),
+    "value that the driver refuses": lambda: Group.objects.bulk_create([Group(name="\ud800")]),
     "write to a missing table": lambda: execute("DELETE FROM no_such_table"),
     "failed delete": failing_receiver(post_delete)(lambda: find_spare().delete()),
     "failed add": failing_receiver(m2m_changed)(lambda: find_spare().permissions.add(Permission.objects.first())),
     "failure in an own block": lambda: transaction.atomic(execute)("DELETE FROM no_such_table"),
 }
-"""Each raises ``DatabaseError`` or ``LookupError``, and leaves nothing in autocommit."""
+"""Each raises ``DatabaseError``, ``LookupError`` or ``UnicodeError``, and leaves nothing in autocommit."""

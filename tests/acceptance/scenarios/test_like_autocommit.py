@@ -61,6 +61,8 @@ FAILING = {
     "raw": lambda: run("/* import */ INSERT INTO auth_group (name) VALUES ('used') -- a comment"),
     "executemany": insert_many,
     "missing table": lambda: run("DELETE FROM no_such_table"),
+    "value that the driver refuses": lambda: Group.objects.create(name="\ud800"),
+    "block that the driver refuses": lambda: Group.objects.bulk_create([Group(name="\ud800")]),
     "delete": delete,
     "add": add,
 }
@@ -91,6 +93,21 @@ def test_a_write_that_fails_leaves_the_others(site, case, mode, status, has_wrap
             assert (first.status_code, rows()) == (status, 2)
             assert sorted(Group.objects.values_list("name", "permissions")) == [("other", None), ("used", None)]
             assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize("block", [nullcontext, lambda: transaction.atomic(savepoint=False)])
+def test_a_syntax_error_never_undoes_an_earlier_write_in_silence(site, mode, block):
+    def handle(call):
+        with block(), connection.cursor() as cursor:
+            cursor.executemany("INSERT INTO auth_group (name) VALUES (%s)", [["earlier"]])
+        with suppress(DatabaseError), block():
+            run("DELETE FROM auth_group WHERE id IN ()")
+        return Reply(201)
+
+    site.add(viewset(handle, {"mode": mode}))
+    assert (site.send().status_code, Group.objects.count()) == (500, 0)
 
 
 @pytest.mark.wide

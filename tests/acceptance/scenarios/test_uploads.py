@@ -105,9 +105,9 @@ class TestFiles:
         handler = Handling(digests)
         site.add(way(handler, {}))
         first = send(site, [("kind", "contract")], [self.GIVEN])
+        assert_replays(send(site, [("kind", "contract")], [self.GIVEN]), first)
         for name, (fields, files) in self.OTHERS.items():
             assert problem(send(site, fields, files)) == "key-reused", name
-        assert_replays(send(site, [("kind", "contract")], [self.GIVEN]), first)
         assert handler.entered == 1
 
     @pytest.mark.parametrize(("way", "is_raw"), [(function, False), (viewset, True)], ids=["form", "raw"])

@@ -15,6 +15,7 @@ from django_idempotency.claims import claiming
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.webhooks import webhook_policy
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.urls(__name__)]
 
@@ -28,6 +29,8 @@ def pay(request):
 
 MODES = [mode.value for mode in IdempotencyMode if mode is not IdempotencyMode.PHASED]
 urlpatterns = [path(mode, idempotent_view(mode=IdempotencyMode(mode), scope=lambda _: "ann")(pay)) for mode in MODES]
+events = webhook_policy("shop", key=lambda _: "event", verify="elsewhere")
+urlpatterns.append(path("hook", idempotent_view(events)(pay)))
 
 
 def send(pin, mode="atomic", **headers):
@@ -105,6 +108,11 @@ def test_calls_of_a_function_with_other_arguments_do_not_lock_its_key():
         with pytest.raises(KeyReused):
             book(amount)
     assert book(100) == 100
+
+
+def test_deliveries_at_another_url_do_not_lock_a_webhook():
+    statuses = [send(RIGHT, f"hook?shop={shop}").status_code for shop in [1, *[2] * 12, 1]]
+    assert statuses == [201, *[422] * 12, 201]
 
 
 def test_a_retry_at_another_host_is_told_of_the_host_and_to_keep_its_key(settings):
