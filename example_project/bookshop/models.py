@@ -63,6 +63,15 @@ class Payment(models.Model):
         return f"Payment of {self.order_id}"
 
 
+class Fulfilment(models.Model):
+    """Inserted when a payment is booked. ``save()`` of an old copy can undo a status, but not this row."""
+
+    payment = models.OneToOneField(Payment, primary_key=True, on_delete=models.PROTECT)
+
+    def __str__(self) -> str:
+        return f"The fulfilment of payment {self.pk}"
+
+
 class Shipment(models.Model):
     order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="shipments")
 

@@ -10,7 +10,7 @@ from datetime import datetime
 
 from django.db import transaction
 
-from .models import PRICES, Order, Payment, Product, Shipment
+from .models import PRICES, Fulfilment, Order, Payment, Product, Shipment
 
 logger = logging.getLogger(__name__)
 
@@ -62,7 +62,7 @@ def save_session(order: str, attempt: str, session: str) -> None:
 def reopen(order: str, attempt: str) -> bool:
     """Return whether this call has ended the attempt. Call it only if the attempt can no longer succeed."""
     lock(order)
-    deleted, _ = Payment.objects.filter(order=order, attempt=attempt, status="paying").delete()
+    deleted, _ = Payment.objects.filter(order=order, attempt=attempt, status="paying", fulfilment=None).delete()
     return bool(deleted)
 
 
@@ -92,6 +92,9 @@ def fulfil(payment: Payment) -> None:
     """Save the payment as paid, and deliver what it has bought. The caller has locked the order."""
     payment.status = "paid"
     payment.save()
+    _, is_first = Fulfilment.objects.get_or_create(payment=payment)
+    if not is_first:  # save() of an old copy had made the payment "paying" again.
+        return
     if payment.product == Product.BOOK:
         Shipment.objects.create(order_id=payment.order_id)
 

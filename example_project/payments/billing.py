@@ -12,7 +12,7 @@ from django_idempotency.functions import once
 from django_idempotency.operations import Answer
 
 from . import processor
-from .models import CardPayment, Subscription
+from .models import CardPayment, Subscription, Transfer
 from .operations import card_payment
 from .serializers import CardPaymentSerializer
 
@@ -52,9 +52,9 @@ def _bill_subscription(subscription: Subscription, month: str) -> Answer:
     payments = CardPayment.objects.filter(account=subscription.account, reference__startswith=reference)
     attempts = list(payments.order_by("created_at"))
 
-    for payment in attempts:
-        if payment.status == CardPayment.Status.AUTHORISED:
-            return _repeat_answer(payment, status=201)
+    # The ledger says what is paid, because save() of an old copy can undo a status.
+    if paid := payments.filter(transfers__kind=Transfer.Kind.CARD).first():
+        return _repeat_answer(paid, status=201)
 
     if attempts:
         latest = attempts[-1]

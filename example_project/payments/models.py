@@ -211,6 +211,15 @@ class Payment(models.Model):
         return sum(refund.amount for refund in self.refunds.filter(status="refunded"))
 
 
+class Fulfilment(models.Model):
+    """Inserted when a payment is booked. ``save()`` of an old copy can undo a status, but not this row."""
+
+    payment = models.OneToOneField(Payment, primary_key=True, on_delete=models.PROTECT)
+
+    def __str__(self) -> str:
+        return f"The fulfilment of payment {self.pk}"
+
+
 class OrderRefund(models.Model):
     """A full or partial refund of an order's payment. It is inserted before any money moves."""
 
@@ -227,6 +236,19 @@ class OrderRefund(models.Model):
 
     def __str__(self) -> str:
         return f"{self.status} {format_money(self.amount, Order.CURRENCY)}"
+
+
+class RefundBooking(models.Model):
+    """Inserted when a refund goes into the books, and when it is reversed there, so that each happens once."""
+
+    refund = models.ForeignKey(OrderRefund, on_delete=models.PROTECT, related_name="bookings")
+    is_reversal = models.BooleanField()
+
+    class Meta:
+        constraints = (models.UniqueConstraint(name="one_booking_each_way", fields=("refund", "is_reversal")),)
+
+    def __str__(self) -> str:
+        return f"A booking of refund {self.refund_id}"
 
 
 class Subscription(models.Model):

@@ -14,7 +14,7 @@ from django.db import transaction
 from django.db.models import Q
 
 from . import ledger
-from .models import Account, Order, Payment, Transfer
+from .models import Account, Fulfilment, Order, Payment, Transfer
 
 logger = logging.getLogger(__name__)
 
@@ -69,14 +69,14 @@ def book(order: UUID | str, attempt: str, charge: str, amount: int) -> dict[str,
     elif payment.status == "paying":
         payment.status, payment.charge = "paid", charge
         payment.save()
-        _fulfil(locked, payment)
+        _fulfil_once(locked, payment)
     return {"status": "paid"}
 
 
 @transaction.atomic
 def reopen(order: UUID | str, attempt: str) -> dict[str, str]:
     """End an attempt that can no longer succeed, so that a new key can pay. Return the body of the response."""
-    Payment.objects.filter(order=lock(order), attempt=attempt, status="paying").delete()
+    Payment.objects.filter(order=lock(order), attempt=attempt, status="paying", fulfilment=None).delete()
     return {"status": "declined"}
 
 
@@ -87,7 +87,7 @@ def book_transfer(order: UUID | str, amount: int) -> Payment | None:
     if locked is None or locked.amount != amount:
         return None
     payment = Payment.objects.create(order=locked, amount=amount, status="paid")
-    _fulfil(locked, payment)
+    _fulfil_once(locked, payment)
     return payment
 
 
@@ -100,6 +100,13 @@ def _find_or_restore(order: Order, attempt: str, charge: str, amount: int) -> Pa
     if order.status != "open":
         return None
     return Payment.objects.create(order=order, attempt=attempt, amount=amount)  # So that nobody pays it again.
+
+
+def _fulfil_once(order: Order, payment: Payment) -> None:
+    """The insert decides, because ``save()`` of an old copy makes a booked payment "paying" again."""
+    _, is_first = Fulfilment.objects.get_or_create(payment=payment)
+    if is_first:
+        _fulfil(order, payment)
 
 
 def _fulfil(order: Order, payment: Payment) -> None:

@@ -16,7 +16,7 @@ from django_idempotency.operations import Answer, Declined, DidNotHappen, Happen
 
 from . import gateway, orders
 from .checkout import CALL_TIMEOUT
-from .models import OrderRefund, Payment
+from .models import Order, OrderRefund, Payment
 
 logger = logging.getLogger(__name__)
 
@@ -91,14 +91,19 @@ def book(order: UUID | str, attempt: str) -> None:
     if refund is not None and refund.status != "refunded":
         refund.status = "refunded"
         refund.save()
-        orders.post_to_ledger(locked, -refund.amount)
+        _post_once(locked, refund, is_reversal=False)
 
 
 @transaction.atomic
 def fail(order: UUID | str, attempt: str) -> None:
     """End a refund that can no longer succeed, and tell a person, who may have left the page long ago."""
     locked = orders.lock(order)
-    if OrderRefund.objects.filter(payment__order=locked, attempt=attempt, status="refunding").update(status="failed"):
+    refund = OrderRefund.objects.filter(payment__order=locked, attempt=attempt, status="refunding").first()
+    if refund is not None:
+        refund.status = "failed"
+        refund.save()
+        if refund.bookings.exists():  # An old copy was saved over "refunded".
+            _post_once(locked, refund, is_reversal=True)
         logger.error("The refund %s of %s has failed. The customer has not got the money.", attempt, locked)
 
 
@@ -110,5 +115,12 @@ def reverse(order: UUID | str, attempt: str) -> None:
     if refund is not None:
         refund.status = "failed"
         refund.save()
-        orders.post_to_ledger(locked, refund.amount)
+        _post_once(locked, refund, is_reversal=True)
         logger.error("The refund %s of %s has failed after it was booked. The customer lacks it.", attempt, locked)
+
+
+def _post_once(order: Order, refund: OrderRefund, *, is_reversal: bool) -> None:
+    """The insert decides, because ``save()`` of an old copy brings an earlier status back."""
+    _, is_first = refund.bookings.get_or_create(is_reversal=is_reversal)
+    if is_first:
+        orders.post_to_ledger(order, refund.amount if is_reversal else -refund.amount)

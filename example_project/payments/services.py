@@ -55,6 +55,8 @@ def capture(charge: Charge) -> Charge:
     charge = _lock_charge(charge)
     if charge.status != Charge.Status.AUTHORISED:
         raise NotPossible(f"Only an authorised charge can be captured; this one is {charge.status}.")
+    if charge.transfers.filter(kind=Transfer.Kind.CAPTURE).exists():  # save() of an old copy can undo the status.
+        raise NotPossible("Only an authorised charge can be captured; this one is captured.")
     held = Account.objects.house(Account.Kind.HELD, charge.currency)
     revenue = Account.objects.house(Account.Kind.REVENUE, charge.currency)
     ledger.post(Transfer.Kind.CAPTURE, {held: -charge.amount, revenue: charge.amount}, charge=charge)

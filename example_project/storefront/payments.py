@@ -8,7 +8,7 @@ import stripe
 from django_idempotency.outbox import stage
 
 from .account import STRIPE
-from .models import Order, Payment
+from .models import Fulfilment, Order, Payment
 from .receipts import send_receipt
 
 logger = logging.getLogger(__name__)
@@ -43,7 +43,11 @@ def begin_in_browser(order: Order) -> stripe.PaymentIntent:
 def book(order: Order, amount: int) -> None:
     if not Payment.objects.filter(order=order, status="paying").update(status="paid", amount=amount):
         logger.error("%s has got %s cents, but no payment was waiting for them.", order, amount)
-    elif order.is_canceled or order.amount != amount:
+        return
+    _, is_first = Fulfilment.objects.get_or_create(payment=Payment.objects.get(order=order))
+    if not is_first:  # save() of an old copy had made the payment "paying" again.
+        return
+    if order.is_canceled or order.amount != amount:
         logger.error("%s was changed during its payment of %s cents.", order, amount)
     else:
         stage(send_receipt, order.pk)  # It commits with the payment. Start your shipment here too.
@@ -51,7 +55,7 @@ def book(order: Order, amount: int) -> None:
 
 def reopen(payment: int) -> None:
     """Only for a payment that can no longer succeed. After a decline, its intent still can, with another card."""
-    Payment.objects.filter(pk=payment, status="paying").delete()
+    Payment.objects.filter(pk=payment, status="paying", fulfilment=None).delete()
 
 
 def refresh(order: Order, *, cancel: bool = False) -> stripe.PaymentIntent | None:
