@@ -13,16 +13,21 @@ from uuid import UUID
 
 from django import forms
 from django.contrib import messages
+from django.contrib.admin.models import LogEntry
 from django.http import HttpRequest
+from django.utils.crypto import salted_hmac
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
 from ..core.states import ROLLED_BACK_MODES, ClaimVersion, IdempotencyMode
 from ..core.values.documents import NotStorable, as_document
+from ..models import IdempotencyKey
 from ..operations.answers import WITHOUT_CONTENT
 from ..operations.definitions import Happened
 from ..recovery import decisions
 from ..recovery.settling import SweepOutcome, SweptClaim
 from ..recovery.support.display import ON_SCREEN
+from .previews import Preview, preview_answer, preview_result
+from .references import note_references
 from .result_shapes import find_result_shape
 
 Note = Callable[[], object]
@@ -30,6 +35,8 @@ Note = Callable[[], object]
 
 Message = tuple[int, str]
 """A level of django.contrib.messages, and the text."""
+
+_CHECKSUM = "[checksum "
 
 
 class DecisionForm(forms.Form):
@@ -94,6 +101,19 @@ class CallResultForm(DecisionForm):
         return _read_json(self.cleaned_data["result"], "result")
 
 
+class CallRefusalForm(CallResultForm):
+    result = forms.CharField(
+        label=pgettext_lazy("idempotency", "Result"),
+        required=False,
+        widget=forms.Textarea(attrs={"rows": 3, "class": "vLargeTextField"}),
+        help_text=gettext_lazy("Leave it empty, unless the operation reads the refusal of the other system, as JSON."),
+    )
+
+    def clean_result(self) -> Any:
+        # Not None, because an operation that looks into a refusal usually does so with get().
+        return super().clean_result() if self.cleaned_data["result"] else {}
+
+
 def _read_json(text: str, name: str) -> Any:
     try:
         return as_document(json.loads(text), name)
@@ -123,6 +143,12 @@ class ManualDecision:
 
     form: type[DecisionForm] = DecisionForm
 
+    stored_field = ""
+    """The item of the form's data that has the JSON which the decision stores, if it stores any."""
+
+    has_preview = False
+    """Whether the form has a second step, which shows what will be stored."""
+
     def applies_to(self, key: Any) -> bool:
         return True
 
@@ -134,7 +160,26 @@ class ManualDecision:
         return ""
 
     def write_history(self, cleaned: dict[str, Any]) -> str:
-        return f"{self.history.format(**cleaned)} {cleaned['reason']}"
+        entry = f"{self.history.format(**cleaned)} {cleaned['reason']}"
+        if not self.stored_field:
+            return entry
+        # This tells a double click from a form with other JSON. The JSON itself is not for all who read the history.
+        stored = json.dumps([str(cleaned["owner_token"]), cleaned.get(self.stored_field)], sort_keys=True)
+        checksum = salted_hmac("django_idempotency.decision", stored, algorithm="sha256").hexdigest()[:8]
+        return f"{entry} {_CHECKSUM}{checksum}]"
+
+    def was_replaced(self, pk: str, cleaned: dict[str, Any]) -> bool:
+        """Return whether other JSON was entered for the key later, as after a result that the operation failed with."""
+        if not self.stored_field:
+            return False
+        entries = LogEntry.objects.filter(
+            content_type__app_label="django_idempotency", object_id=pk, change_message__contains=_CHECKSUM
+        )
+        latest = entries.order_by("pk").last()
+        return latest is not None and latest.change_message != self.write_history(cleaned)
+
+    def preview(self, key: Any, cleaned: dict[str, Any]) -> Preview:
+        raise NotImplementedError
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         """Apply the decision, if the claim is still as the person has ``seen`` it. ``cleaned`` is the form's data.
@@ -182,6 +227,8 @@ class CallSucceeded(ManualDecision):
     history = "Recorded that the call succeeded."
     codename = "resolve_idempotencykey"
     form = CallResultForm
+    stored_field = "result"
+    has_preview = True
     declined = False
 
     def applies_to(self, key: Any) -> bool:
@@ -189,6 +236,9 @@ class CallSucceeded(ManualDecision):
 
     def find_example(self, key: Any) -> str:
         return find_result_shape(key, declined=self.declined)
+
+    def preview(self, key: Any, cleaned: dict[str, Any]) -> Preview:
+        return preview_result(key, cleaned["result"])
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         outcome = Happened(cleaned["result"], declined=self.declined)
@@ -204,6 +254,8 @@ class CallFailed(CallSucceeded):
         "The other system has not executed the call, and no longer will. The operation goes on as after a refusal."
     )
     history = "Recorded that the call failed."
+    form = CallRefusalForm
+    has_preview = False
     declined = True
 
 
@@ -247,9 +299,20 @@ class Resolve(ManualDecision):
     history = "Recorded the answer {status}."
     codename = "resolve_idempotencykey"
     form = ResponseForm
+    stored_field = "data"
+    has_preview = True
+
+    def preview(self, key: Any, cleaned: dict[str, Any]) -> Preview:
+        return preview_answer(key, cleaned["status"], cleaned.get("data"))
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
-        decisions.resolve_by_person(key._state.db, seen, note, status=cleaned["status"], data=cleaned.get("data"))
+        try:
+            headers = [note_references(key)] if key.operation else []
+        except IdempotencyKey.DoesNotExist:  # Its parameters are read only now, and somebody has released it.
+            raise decisions.Refused(decisions.Refusal.GONE) from None
+        decisions.resolve_by_person(
+            key._state.db, seen, note, status=cleaned["status"], data=cleaned.get("data"), headers=headers
+        )
         return messages.SUCCESS, _("The answer is recorded.")
 
 

@@ -35,9 +35,12 @@ from .base import KeyPages, database_of, may_read_bodies
 if TYPE_CHECKING:
     from ..recovery.decisions import Refusal
     from .decision_forms import DecisionForm, ManualDecision
+    from .previews import Preview
 
 DECISION_SLUGS = ("sweep", "succeeded", "failed", "release", "resolve")
 """The slugs of ``MANUAL_DECISIONS``, repeated here so that the URLs can be built without importing the forms."""
+
+_MOST_OF_AN_ERROR = 300
 
 
 def find_decision(slug: str) -> ManualDecision:
@@ -51,8 +54,14 @@ class DecisionPages(KeyPages):
 
     def offer_decisions(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         """Return the decisions about a claim, each with its address or with the reason why there is none."""
-        from .deferred import MANUAL_DECISIONS
+        from .deferred import MANUAL_DECISIONS, was_ended_by_hand
 
+        if key.lease_expires_at is None and was_ended_by_hand(key):
+            text = _(
+                "A person has recorded the answer, so the operation has not finished its own rows, such as an order "
+                "that is being paid. Correct them, unless somebody has done so."
+            )
+            return {"rows_left": text, "no_decisions": _("Nothing more here: it has its answer.")}
         if key.lease_expires_at is None:
             return {"no_decisions": _("Nothing: it has its answer.")}
         if not _has_expired(key):
@@ -89,21 +98,41 @@ class DecisionPages(KeyPages):
             return HttpResponseRedirect(self.address_of(key))
 
         form = decision.form(request.POST or None, initial=_version_fields(key))
-        if request.method != "POST" or not form.is_valid():
+        if request.method != "POST" or not form.is_valid() or "change" in request.POST:
             return self._ask(request, key, decision, form)
+        if decision.has_preview and "confirmed" not in request.POST:
+            return self._ask_to_confirm(request, key, decision, form)
 
         is_rejected = False
         try:
             self._carry_out(request, key, decision, form)
         except ResultRejected as rejected:  # The person entered the result of a call, and the operation failed on it.
             text = _("The operation failed with the result that was entered: %s. Correct it, and enter it again.")
-            self.message_user(request, text % rejected, messages.ERROR)
+            self.message_user(request, text % _explain_rejection(request, rejected), messages.ERROR)
             is_rejected = True
         now = self.get_object(request, unquote(object_id))
         if now is None:  # It is released.
             return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         if is_rejected:
             return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _version_fields(now)))
+        return HttpResponseRedirect(self.address_of(key))
+
+    def _ask_to_confirm(
+        self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm
+    ) -> HttpResponse:
+        """Show what would be stored, unless it is certain already that it would be refused."""
+        from .deferred import Refusal
+
+        seen = form.seen(key.pk)
+        if key.lease_expires_at is None:
+            refusal = Refusal.SEALED
+        elif not _has_expired(key):
+            refusal = Refusal.ALIVE
+        elif seen.owner_token != key.owner_token or not decision.applies_to(key):
+            refusal = Refusal.CHANGED
+        else:
+            return self._ask(request, key, decision, form, decision.preview(key, form.cleaned_data))
+        self._refuse(request, str(key.pk), decision, form, refusal)
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:
@@ -137,7 +166,10 @@ class DecisionPages(KeyPages):
 
         closed_call = _explain_closed_call(self.get_object(request, pk), decision)
         if not _was_sent_before(request, pk, decision, form):
-            self.message_user(request, closed_call or explain_refusal(refusal), messages.ERROR)
+            why = closed_call or explain_refusal(refusal)
+            if decision.stored_field:
+                why = f"{_('What you entered in this form was not saved.')} {why}"
+            self.message_user(request, why, messages.ERROR)
             return
         done = decision.write_history(form.cleaned_data)
         text = _("The form was sent more than once, and carried out the first time: “%s”") % done
@@ -147,7 +179,16 @@ class DecisionPages(KeyPages):
             unfinished = closed_call or _("The request is not finished yet. Reload this page to see how it stands.")
             self.message_user(request, f"{text} {unfinished}", messages.WARNING)
 
-    def _ask(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> HttpResponse:
+    def _ask(
+        self,
+        request: HttpRequest,
+        key: Any,
+        decision: ManualDecision,
+        form: DecisionForm,
+        preview: Preview | None = None,
+    ) -> HttpResponse:
+        from .deferred import find_references
+
         context = {
             "original": key,
             "title": decision.title,
@@ -158,7 +199,9 @@ class DecisionPages(KeyPages):
             "decision": decision,
             "rows_stay": ROWS_STAY if decision.leaves_rows and key.operation else "",
             "form": form,
-            "example": decision.find_example(key),
+            "preview": preview,
+            "references": find_references(key, self.admin_site, request) if preview else [],
+            "example": "" if preview else decision.find_example(key),
             "key_url": self.address_of(key),
             "facts": [(name, value) for name, value in _facts(key) if value not in (None, "")],
         }
@@ -168,11 +211,27 @@ class DecisionPages(KeyPages):
 def _was_sent_before(request: HttpRequest, pk: str, decision: ManualDecision, form: DecisionForm) -> bool:
     from .deferred import count_own_entries
 
-    if not form.is_valid():
+    if not form.is_valid() or decision.was_replaced(pk, form.cleaned_data):
         return False
     done = decision.write_history(form.cleaned_data)
     # No form is shown before the lease has expired, so an older entry is that of another form.
     return count_own_entries(request, done, since=form.cleaned_data["lease_expires_at"], object_id=pk) > 0
+
+
+def _explain_rejection(request: HttpRequest, rejected: Exception) -> str:
+    """Return where the operation has failed, with the text of its error, such as the name of a missing member."""
+    error = rejected.__cause__
+    # JSON of the wrong shape causes these. The text of any other error may quote a customer's data.
+    is_about_shape = type(error) in (TypeError, KeyError, IndexError, AttributeError)
+    if error is None or not (is_about_shape or may_read_bodies(request)):
+        return str(rejected)
+    # Not str(), with which a project's error may query rows that are rolled back.
+    if not error.args or not isinstance(error.args[0], str):
+        return str(rejected)
+    text = error.args[0][:_MOST_OF_AN_ERROR].strip()
+    if isinstance(error, KeyError):
+        text = _("“%s” is missing") % text
+    return f"{rejected} ({text})"
 
 
 def _explain_unavailable(key: Any, decision: ManualDecision) -> str:

@@ -12,12 +12,12 @@ from ..recovery.support.repeats import find_repeats, may_be_double
 from .dashboard.pages import show_dashboard, show_store
 from .decision_forms import MANUAL_DECISIONS, SweepNow
 from .finding_pages import show_search
-from .references import find_references
+from .references import find_references, was_ended_by_hand
 from .story import count_own_entries, describe_told, summarize, tell_decisions, tell_story
 
 __all__ = [
     "MANUAL_DECISIONS", "Refusal", "Refused", "ResultRejected", "SweepNow", "count_own_entries", "count_resumable",
     "describe", "describe_told", "find_by_ids", "find_references", "find_rejection", "find_repeats", "may_be_double",
     "measure_backlog", "resume_keys", "select_keys", "select_unsent", "show_dashboard", "show_search", "show_store",
-    "summarize", "tell_decisions", "tell_story", "word_entry",
+    "summarize", "tell_decisions", "tell_story", "was_ended_by_hand", "word_entry",
 ]  # fmt: skip

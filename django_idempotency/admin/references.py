@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from functools import partial
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -22,6 +22,8 @@ from django.db.models import UUIDField
 from django.http import HttpRequest
 from django.urls import reverse
 
+from ..core.headers import ENDED_BY_HAND
+from ..core.keys import as_id
 from ..core.progress import StepKind
 from ..core.scope import endpoint_of
 from ..operations.definitions import registry
@@ -61,7 +63,7 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
     """
     caller = _find_caller(key, site, request)
     found: dict[str, Reference] = {}
-    for candidate in (*_read_steps(key), *_read_answer(key)):
+    for candidate in (*_read_operation(key), *_read_answer(key)):
         reference = _find_row(key, site, request, candidate.model_name, candidate.value)
         if reference is None and candidate.label is not None:
             reference = Reference(candidate.label, candidate.value)
@@ -78,6 +80,36 @@ def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference |
     with suppress(LookupError, ValueError):
         return _open_row(site, request, apps.get_model(kind), pk, partial(is_same_caller, request, key._state.db))
     return None
+
+
+def note_references(key: Any) -> tuple[str, str]:
+    """Return a note for the answer that a person records. The seal deletes the steps, but their rows are unfinished."""
+    models = _find_models(key)
+    # Other values may be confidential, and must go with the steps.
+    kept = [
+        astuple(each)
+        for each in _read_operation(key)
+        if each.label is not None or any(_may_name_row(each, model._meta) for model in models)
+    ]
+    return ENDED_BY_HAND, json.dumps(kept)
+
+
+def was_ended_by_hand(key: Any) -> bool:
+    """Return whether a person has recorded the answer of this operation, so that its last steps have not run."""
+    return ENDED_BY_HAND in dict(response_of(key).headers)
+
+
+def _may_name_row(candidate: _Candidate, meta: Any) -> bool:
+    if isinstance(meta.pk, UUIDField):
+        return as_id(candidate.value) is not None
+    return bool(re.sub(r"[ _]", "", candidate.model_name) == meta.model_name)
+
+
+def _read_operation(key: Any) -> Iterator[_Candidate]:
+    """Yield the ids that an operation has recorded. Of a sealed record, only those in its note are left."""
+    yield from _read_steps(key)
+    for fields in json.loads(dict(response_of(key).headers).get(ENDED_BY_HAND, "[]")):
+        yield _Candidate(*fields)
 
 
 def _read_steps(key: Any) -> Iterator[_Candidate]:

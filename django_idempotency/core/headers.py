@@ -57,6 +57,9 @@ REFUSED_BEFORE = ":refused-before"
 GIVEN_UP = ":given-up"
 """The name of a note that says why a call was given up. The seal deletes the steps and the reason of a key."""
 
+ENDED_BY_HAND = ":ended-by-hand"
+"""The name of a note on the answer that a person has recorded for an operation. It keeps the ids of its rows."""
+
 
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None

@@ -13,7 +13,7 @@ no effect.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from enum import Enum
 from typing import Any
@@ -74,7 +74,10 @@ class Refused(Exception):
 
 
 class ResultRejected(Exception):
-    """The operation has failed with the result that a person entered, so the call has no answer again."""
+    """The operation has failed with the result that a person entered, so the call has no answer again.
+
+    Its ``__cause__`` is the error of the operation, if this process has seen it.
+    """
 
 
 class _NotAsSeen(Exception):
@@ -101,7 +104,15 @@ def release_by_person(
     report_record(RequestOutcome.RELEASED, store, record)
 
 
-def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object], *, status: int, data: Any) -> None:
+def resolve_by_person(
+    alias: str,
+    seen: ClaimVersion,
+    note: Callable[[], object],
+    *,
+    status: int,
+    data: Any,
+    headers: Sequence[tuple[str, str]] = (),
+) -> None:
     """Record the answer that every retry gets from now on.
 
     The body is stored as the operation stores its own. Without an operation, the settings decide, and not the view.
@@ -118,7 +129,7 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
     with _deciding(store, seen, note):
         record = _take_over(store, seen)
         claim = build_claim(store, record)
-        response = pack_response(as_response(status, document), claim.policy, definition_of(record))
+        response = pack_response(as_response(status, document, headers), claim.policy, definition_of(record))
         with around_run(claim, record.progress) as before_seal:
             before_seal(status)
         claim.seal(response, durable=durable)
@@ -165,7 +176,7 @@ def answer_by_person(
     if swept.outcome is SweepOutcome.FINISHED or _find_cause(swept) is Cause.CODE_CHANGED:
         return swept
     if _take_answer_back(store, before, record, swept):
-        raise ResultRejected(swept.reason)
+        raise ResultRejected(swept.reason) from swept.error
     if _find_cause(swept) is Cause.CODE_ERROR:
         return _leave_to_person(store, record, swept)
     return swept

@@ -9,6 +9,8 @@ from django.contrib.auth.models import Group, Permission, User
 from django.utils import timezone
 
 from django_idempotency.core.causes import Cause
+from tests.integration.admin.action_helpers import now
+from tests.support.databases.records import stored_response
 from tests.support.databases.reviews import ids_in_review, in_review
 from tests.support.payments.incidents import leave_waiting, record_backlog
 from tests.support.payments.mistyped import book_charge
@@ -43,7 +45,7 @@ def keys(opened):
     answered = {"name": "charge", "kind": "call", "done": True, "declined": False}
     answered["result"] = {"id": "ch_secret", "amount": 4200}
     in_review("tests.book_charge", steps=[answered], parameters={})
-    unanswered = {name: held(book_charge) for name in (*DECISIONS, "mistyped", "looked at")}
+    unanswered = {name: held(book_charge) for name in (*DECISIONS, "mistyped", "looked at", "refused", "previewed")}
     return {"due": leave_waiting(20), "paused": in_review(system="carrier"), **unanswered}
 
 
@@ -53,7 +55,13 @@ def fill_in(browser, **fields):
         browser.one(f"[name={name}]").send_keys(text)
 
 
+def pass_preview(browser):
+    if buttons := browser.all(".idempotency-decision [value=Preview]"):
+        browser.follow(buttons[0])
+
+
 def submit(browser):
+    pass_preview(browser)
     browser.follow(browser.one(".idempotency-decision [type=submit]"))
     return browser.one(".messagelist").text
 
@@ -71,6 +79,64 @@ def test_the_form_asks_again_for_a_result_that_violates_a_constraint(keys, brows
     assert Group.objects.filter(name="ch_free").exists()
 
 
+def look_at(browser, tmp_path, name):
+    for width in (1280, 390):
+        browser.resize(width, 900)
+        browser.picture(tmp_path / f"{name}-{width}.png", height=1000)
+        assert browser.ask("return document.documentElement.scrollWidth") <= width
+
+
+def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_red(keys, browser, tmp_path):
+    key = keys["previewed"]
+    browser.open(f"{LIST}{key.pk}/resolve/")
+    fill_in(browser, status="402", body='{"amount": 2400, "note": "<b>Ann</b>"}', reason="Seen at\nthe bank.")
+    pass_preview(browser)
+    look_at(browser, tmp_path, "preview")
+    shown = browser.one(".idempotency-preview").text
+    assert all(each in shown for each in ("402 Payment Required", '"amount": 2400', "<b>Ann</b>", "didn't go through"))
+    assert browser.barriers(".idempotency-decision") == []
+    assert now(key).state == "in_flight"
+
+    browser.follow(browser.one("[name=change]"))
+    assert browser.one("[name=reason]").get_attribute("value") == "Seen at\nthe bank."
+    fill_in(browser, status="201", body='{"amount": 4200}')
+    pass_preview(browser)
+    promised = browser.one(".tell").text
+    first_tab = browser.driver.current_window_handle
+    browser.driver.switch_to.new_window("tab")
+    try:
+        browser.open(f"{LIST}{key.pk}/resolve/")
+        fill_in(browser, status="201", body='{"amount": 4201}', reason="Seen at\nthe bank.")
+        assert "The answer is recorded" in submit(browser)
+        assert browser.one(".tell").text == promised
+    finally:
+        browser.driver.close()
+        browser.driver.switch_to.window(first_tab)
+
+    submit(browser)
+    look_at(browser, tmp_path, "not-saved")
+    assert "was not saved" in browser.one(".messagelist .error").text
+    assert not browser.all(".messagelist .success")
+    assert stored_response(now(key)).body == b'{"amount":4201}'
+    assert "has not finished its own rows" in browser.one(".attention").text
+    assert browser.all(".attention a[href$='#correct-your-own-rows']")
+
+
+def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, browser, tmp_path):
+    browser.open(f"{LIST}{keys['refused'].pk}/succeeded/")
+    fill_in(browser, result='{"charge": "ch_1"}', reason="Seen at the bank.")
+    pass_preview(browser)
+    look_at(browser, tmp_path, "result")
+    assert json.loads(browser.one(".idempotency-preview pre").text) == {"charge": "ch_1"}
+    assert "went through" in browser.one(".tell").text
+    assert not LogEntry.objects.filter(object_id=str(keys["refused"].pk)).exists()
+    assert "“id” is missing" in submit(browser)
+    look_at(browser, tmp_path, "error")
+    browser.open(f"{LIST}{keys['refused'].pk}/failed/")
+    look_at(browser, tmp_path, "failed")
+    assert "Leave it empty" in browser.one(".idempotency-decision").text
+
+
 def test_the_form_shows_the_shape_of_another_result_without_its_values(keys, browser):
     browser.open(f"{LIST}{keys['looked at'].pk}/succeeded/")
     assert json.loads(browser.one(".idempotency-decision pre").text) == {"id": "…", "amount": 0}
@@ -84,6 +150,7 @@ def submit_twice(browser):
         const [form, done] = arguments;
         fetch(form.action, {method: "POST", body: new FormData(form)}).then(() => done());
     """
+    pass_preview(browser)
     browser.driver.execute_async_script(sending, browser.one(".idempotency-decision"))
     return submit(browser)
 

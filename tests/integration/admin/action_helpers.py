@@ -26,10 +26,10 @@ def staff(*permissions, username="staff"):
 
 
 def decision(key, slug, **fields):
-    """What the browser sends, of the page as it is now."""
+    """What the browser sends, of the page as it is now, and after the preview if there is one."""
     shown = {"owner_token": key.owner_token, "lease_expires_at": str(key.lease_expires_at)}
     answer = {"status": 402, "body": '{"declined": true}'} if slug == "resolve" else {}
-    return shown | {"reason": "Looked it up: order 7."} | answer | fields
+    return shown | {"reason": "Looked it up: order 7.", "confirmed": "1"} | answer | fields
 
 
 def decide(client, key, slug, **fields):

@@ -250,7 +250,9 @@ class TestResolve:
         answer = run_once(takes_no_keys, scope="tests", key=key.key, parameters={"number": 1})
         assert (answer.status, answer.data, answer.replayed) == (402, {"declined": True}, True)
         assert len(outside.sent) == 1
-        assert history() == [(str(key.pk), "Recorded the answer 402. Looked it up: order 7.", "staff")]
+        [(pk, entry, who)] = history()
+        assert (pk, who) == (str(key.pk), "staff")
+        assert re.fullmatch(r"Recorded the answer 402\. Looked it up: order 7\. \[checksum \w{8}\]", entry)
         row = now(key)
         assert (row.parameters, row.steps, row.held_reason) == (None, None, None)
 

@@ -353,7 +353,8 @@ class TestWithTheRunbookAlone:
         hidden = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', person.get(page).content.decode())
         shown = {name: unescape(value) for name, value in hidden}
         sent = {"status": status, "body": json.dumps(body, default=str), "reason": "Asked the processor."}
-        assert person.post(page, shown | sent).status_code == 302
+        assert person.post(page, shown | sent).context["preview"]
+        assert person.post(page, shown | sent | {"confirmed": "1"}).status_code == 302
 
     @pytest.mark.usefixtures("impatient")
     def test_what_happened_is_booked_and_then_marked_as_resolved(self, payer, control, left, admin_client):

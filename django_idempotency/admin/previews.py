@@ -1,0 +1,64 @@
+"""What a person is shown before an answer or the result of a call is stored for good."""
+
+from __future__ import annotations
+
+import json
+import time
+from copy import copy
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from django.utils.translation import gettext as _, pgettext
+
+from ..core.states import State
+from ..operations.answers import WITHOUT_CONTENT, as_response
+from ..recovery.support.repeats import find_repeats
+from .base import PATIENCE
+from .story import Summary, describe_status, summarize
+
+
+@dataclass(frozen=True)
+class Preview:
+    values: list[tuple[str, str]]
+    """The label and the text of each value that will be stored."""
+
+    outlook: str
+    """Introduces the verdict."""
+
+    verdict: Summary
+
+
+def preview_answer(key: Any, status: int, data: Any) -> Preview:
+    values = [(pgettext("idempotency", "Status"), describe_status(status))]
+    if status not in WITHOUT_CONTENT:
+        values.append((pgettext("idempotency", "Body"), _format(data)))
+    outlook = _("Every retry gets this answer, for good. Support will then read:")
+    return Preview(values, outlook, _summarize_as_answered(key, status, data))
+
+
+def preview_result(key: Any, result: Any) -> Preview:
+    """The operation is not tried out, because its next steps may call other systems. So its answer is not known."""
+    outlook = _(
+        "The operation books this result, for good, and then makes its own status and body. If it answers with 201, "
+        "support will read:"
+    )
+    values = [(pgettext("idempotency", "Result"), _format(result))]
+    return Preview(values, outlook, _summarize_as_answered(key, 201, {}))
+
+
+def _format(data: Any) -> str:
+    return json.dumps(data, indent=2, ensure_ascii=False)
+
+
+def _summarize_as_answered(key: Any, status: int, data: Any) -> Summary:
+    """Return what the page of the key would say if the key had this answer."""
+    response = as_response(status, data)
+    answered = copy(key)
+    answered.state = State.SEALED.value
+    answered.kept_for = timedelta.max
+    answered.response_status = response.status
+    answered.response_headers = response.headers
+    answered.response_body = response.body
+    # The whole search, because a short one may give no verdict to check.
+    return summarize(answered, find_repeats(answered, deadline=time.monotonic() + PATIENCE))

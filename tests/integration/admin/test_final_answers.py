@@ -1,0 +1,140 @@
+"""What a person enters is final, so the admin shows it first, and says truly whether it was stored."""
+
+from uuid import uuid4
+
+import pytest
+from django.contrib import messages
+from django.contrib.admin.models import LogEntry
+from django.contrib.auth.models import Group
+from django.db import IntegrityError
+from django.urls import reverse
+
+from django_idempotency.admin import references
+from django_idempotency.operations import Declined, operation
+from tests.support.databases.records import stored_response
+from tests.support.payments.mistyped import book_charge
+from tests.support.payments.outside import held, takes_no_keys
+from tests.support.payments.workshops import run_once
+
+from .action_helpers import decide, decision, now, page_of, staff, told
+
+pytestmark = [pytest.mark.wide, pytest.mark.django_db, pytest.mark.usefixtures("outside")]
+
+ANSWERS = [("resolve", "body"), ("succeeded", "result")]
+
+
+@pytest.fixture
+def person():
+    return staff("view", "resolve")
+
+
+def send_first_step(person, key, slug, **fields):
+    sent = decision(key, slug, **fields)
+    del sent["confirmed"]
+    return person.post(page_of(key, slug), sent)
+
+
+def read_last_message(response):
+    return list(messages.get_messages(response.wsgi_request))[-1]
+
+
+@pytest.mark.parametrize(("slug", "field"), ANSWERS)
+def test_the_first_step_shows_the_json_as_text_and_stores_nothing(person, slug, field):
+    key = held(book_charge)
+    page = send_first_step(person, key, slug, **{field: '{"id": "<b>"}'}).text
+    assert "&quot;id&quot;: &quot;&lt;b&gt;&quot;\n}</pre>" in page
+    assert (now(key).state, now(key).owner_token, LogEntry.objects.count()) == ("in_flight", key.owner_token, 0)
+
+
+@pytest.mark.parametrize(("status", "body"), [(201, "{}"), (202, "{}"), (204, ""), (402, "{}"), (409, "{}")])
+def test_the_preview_has_the_verdict_that_the_page_of_the_key_has_afterwards(person, status, body):
+    key = held()
+    preview = send_first_step(person, key, "resolve", status=status, body=body).context["preview"]
+    decide(person, key, "resolve", status=status, body=body)
+    assert person.get(page_of(key)).context["verdict"] == preview.verdict
+
+
+@pytest.mark.parametrize("send", [decide, send_first_step])
+@pytest.mark.parametrize(("slug", "field"), ANSWERS)
+def test_a_second_form_counts_as_carried_out_only_with_the_same_json(person, slug, field, send):
+    key = held(book_charge)
+    decide(person, key, slug, **{field: '{"id": "ch_1", "amount": 2400}'})
+    other = read_last_message(send(person, key, slug, **{field: '{"id": "ch_1", "amount": 4200}'}))
+    assert (other.level, "was not saved" in other.message) == (messages.ERROR, True)
+    same = read_last_message(send(person, key, slug, **{field: '{"amount":2400,"id":"ch_1"}'}))
+    assert (same.level, "carried out the first time" in same.message) == (messages.SUCCESS, True)
+
+
+def test_a_rejected_result_does_not_count_as_carried_out_after_its_correction(person):
+    key = held(book_charge)
+    decide(person, key, "succeeded", result="1")
+    decide(person, now(key), "succeeded", result='{"id": "ch_1"}')
+    assert "was not saved" in read_last_message(decide(person, key, "succeeded", result="1")).message
+
+
+def test_a_key_that_has_changed_gets_no_preview(person):
+    assert "has changed" in told(send_first_step(person, held(), "resolve", owner_token=uuid4()))
+
+
+@pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}])
+def test_a_recorded_answer_keeps_the_links_to_the_rows_and_no_other_result(
+    admin_client, no_operations, outside, monkeypatch, settings, encryption
+):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
+
+    @operation("tests.join")
+    def join(op):
+        op.phase("group", lambda: Group.objects.create(name="paying").pk)
+        op.phase("token", lambda: "tok_secret")
+        op.call("send", outside.send)
+        return op.finish(dict)
+
+    monkeypatch.setattr(references, "_find_models", lambda _key: [Group])  # This module belongs to no app.
+    key = held(join)
+    link = reverse("admin:auth_group_change", args=[Group.objects.get().pk])
+    assert link in admin_client.get(page_of(key)).text
+    decide(admin_client, key, "resolve", status=201, body="{}")
+    page = admin_client.get(page_of(key)).text
+    assert link in page
+    assert "#correct-your-own-rows" in page
+    assert "tok_secret" not in str(stored_response(now(key)).headers)
+    assert link not in staff("view").get(page_of(key)).text
+    assert run_once(join, scope="tests", key=key.key, parameters={}).data == {}
+
+
+def test_an_operation_that_has_finished_itself_has_no_reminder(person):
+    key = held(takes_no_keys)
+    decide(person, key, "succeeded", result="1")
+    assert now(key).state == "sealed"
+    assert "#correct-your-own-rows" not in person.get(page_of(key)).text
+
+
+@pytest.mark.parametrize(("permissions", "is_shown"), [((), False), (("view_body",), True)])
+def test_an_error_that_may_quote_data_is_shown_only_to_readers_of_bodies(no_operations, outside, permissions, is_shown):
+    def book():
+        raise IntegrityError("ann@example.com exists")
+
+    @operation("tests.book")
+    def pay(op):
+        op.call("send", outside.send)
+        return op.finish(book)
+
+    key = held(pay)
+    said = told(decide(staff("view", "resolve", *permissions), key, "succeeded", result="1"))
+    assert ("IntegrityError" in said, "ann@example.com" in said) == (True, is_shown)
+    assert "ann@example.com" not in now(key).held_reason
+
+
+def test_a_failed_call_needs_no_json(person, no_operations, outside):
+    @operation("tests.payout")
+    def payout(op):
+        try:
+            op.call("send", outside.send)
+        except Declined as declined:
+            code = declined.result.get("code")
+            return op.finish(lambda: {"code": code}, status=402)
+        return op.finish(dict)
+
+    key = held(payout)
+    assert "is finished" in told(send_first_step(person, key, "failed"))
+    assert (now(key).response_status, stored_response(now(key)).body) == (402, b'{"code":null}')
