@@ -1,10 +1,11 @@
-"""The response and the steps of a key, as far as they can be decrypted. Pages also open while a key is missing."""
+"""A key's response, parameters and steps, as far as they can be decrypted. Pages also open while a key is missing."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from typing import Any
 
+from ..core.progress import parameters_in
 from ..core.states import RecordedResponse
 from ..storage.contents import read_progress, read_response
 from ..storage.encryption import CannotDecrypt
@@ -15,6 +16,15 @@ def response_of(key: Any) -> RecordedResponse:
     with suppress(CannotDecrypt):
         return read_response(key.pk, key.response_status, key.response_headers or (), key.response_body)
     return RecordedResponse(key.response_status, (), None)
+
+
+def parameters_of(key: Any) -> dict[str, Any]:
+    """Return the parameters of an unfinished operation as they are stored, or none."""
+    if not key.parameters:
+        return {}
+    with suppress(CannotDecrypt):
+        return parameters_in(read_progress(key.pk, key.operation, key.parameters, key.steps or [])[0])
+    return {}
 
 
 def steps_of(key: Any) -> Any:

@@ -1,7 +1,7 @@
 """Find the links for the page of a record: the customer, the rows that the request wrote, and other systems' ids.
 
 A record does not list those rows. So this module collects values that look like ids from the response and from the
-results of the operation's steps, and looks for rows with those primary keys in the app of the view or operation.
+operation's parameters and steps, and looks for rows with those primary keys in the app of the view or operation.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ..recovery.support.display import describe_request
 from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing
 from .base import is_same_caller
-from .contents import response_of, steps_of
+from .contents import parameters_of, response_of, steps_of
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
 _CREDENTIAL = re.compile(r"/[\w.]+:[0-9a-f]{32}$")
@@ -107,9 +107,17 @@ def _may_name_row(candidate: _Candidate, meta: Any) -> bool:
 
 def _read_operation(key: Any) -> Iterator[_Candidate]:
     """Yield the ids that an operation has recorded. Of a sealed record, only those in its note are left."""
+    yield from _read_parameters(key)
     yield from _read_steps(key)
     for fields in json.loads(dict(response_of(key).headers).get(ENDED_BY_HAND, "[]")):
         yield _Candidate(*fields)
+
+
+def _read_parameters(key: Any) -> Iterator[_Candidate]:
+    """Yield the ids in ``order=42`` or ``order_id=42``. They get no label: a parameter may be the token of a card."""
+    for name, value in parameters_of(key).items():
+        if _may_be_id(value):
+            yield _Candidate(str(value), re.sub(r"_(id|pk)$", "", name))
 
 
 def _read_steps(key: Any) -> Iterator[_Candidate]:

@@ -221,6 +221,11 @@ class Progress:
         )
 
 
+def parameters_in(parameters: Any) -> dict[str, Any]:
+    """Return the arguments of the operation in their JSON form, given the parameters as they are stored."""
+    return dict(parameters[0]["parameters"] if isinstance(parameters, list) else parameters)
+
+
 def given_up_in(parameters: Any) -> tuple[str, ...]:
     """Return ``Progress.given_up``, given the parameters as they are stored. This needs no class of the project."""
     return tuple(parameters[0].get("given_up", ())) if isinstance(parameters, list) else ()
