@@ -59,6 +59,9 @@ class Payment(models.Model):
     paid_by = models.CharField(max_length=255, blank=True, help_text="The paid session, or a transfer's reference.")
     paid_until = models.DateTimeField(null=True, blank=True, help_text="For the club, the end of the last paid period.")
 
+    class Meta:
+        verbose_name_plural = "bookshop payments"
+
     def __str__(self) -> str:
         return f"Payment of {self.order_id}"
 

@@ -203,6 +203,9 @@ class Payment(models.Model):
     attempted_at = models.DateTimeField(default=timezone.now)
     charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of the payment.")
 
+    class Meta:
+        verbose_name_plural = "order payments"
+
     def __str__(self) -> str:
         return f"The payment of order {self.order_id}"
 

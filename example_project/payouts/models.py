@@ -78,5 +78,8 @@ class Payment(models.Model):
     status = models.CharField(max_length=10, default="paying", help_text="paying or paid")
     reference = models.CharField(max_length=36, blank=True, help_text="Of the transfer. Empty if staff have paid.")
 
+    class Meta:
+        verbose_name_plural = "payout payments"
+
     def __str__(self) -> str:
         return f"The payment of payout {self.payout_id}"

@@ -33,6 +33,9 @@ class Payment(models.Model):
     is_processing = models.BooleanField(default=False, db_default=False, help_text="As Stripe last said.")
     is_disputed = models.BooleanField(default=False, db_default=False)
 
+    class Meta:
+        verbose_name_plural = "storefront payments"
+
     def __str__(self) -> str:
         return f"The payment of order {self.order_id}"
 
