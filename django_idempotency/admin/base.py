@@ -39,6 +39,9 @@ URL_PREFIX = "django_idempotency_idempotencykey"
 PATIENCE = 5.0
 """The seconds for which one search may read sealed records, in all databases together."""
 
+GLANCE = 0.5
+"""The seconds for a search that a page makes without being asked. No index helps, so a large table would delay it."""
+
 CLAIM_STATES: dict[str, Any] = {
     "needs_review": ON_SCREEN["needs review"],
     "held": ON_SCREEN["held"],

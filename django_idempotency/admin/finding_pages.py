@@ -126,7 +126,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
         return _Result(doubt, records[:MOST_RESULTS], decisions, is_partial=True)
     if decisions:
         gone = _(
-            "The record of this request is gone. Read its history, and look at the payments before they pay again."
+            "The record of this request is gone. Read its history, and look at your own rows before they try again."
         )
         return _Result(gone, decisions=decisions)
     if records:
@@ -192,23 +192,23 @@ def _introduce(number: int, *, has_key: bool) -> str:
 
 
 def _explain_absence(customer: str, *, has_key: bool, is_user: bool, sees_users: bool) -> str:
-    """Return what to do if no record was found. Support must not take a payment for one that never arrived."""
+    """Return what to do if no record was found. Support must not take a request for one that never arrived."""
     if not customer:
-        return _("No record has this key or reference. Look at the payments before they pay again.")
+        return _("No record has this key or reference. Look at your own rows before they try again.")
     if not sees_users:
         return _("Nothing was found, but your account may not look up customers. Ask for the reference of the error.")
     if not is_user:
         absence = _("Neither the customer nor the key was found.") if has_key else _("The customer was not found.")
         advice = _(
-            "Search by username, e-mail address or id, and not by full name. The list of users has these. Look at the "
-            "payments before they pay again."
+            "Search by username, e-mail address or id, and not by full name. The list of users has these. Look at "
+            "your own rows before they try again."
         )
         return f"{absence} {advice}"
     if not has_key:
-        return _("No request of this customer was found. Look at the payments before they pay again.")
+        return _("No request of this customer was found. Look at your own rows before they try again.")
     return _(
         "The search found no record of this key, but it does not know every scope. Ask for the reference of the error, "
-        "and look at the payments before they pay again."
+        "and look at your own rows before they try again."
     )
 
 

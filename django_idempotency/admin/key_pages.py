@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from datetime import timedelta
 from typing import Any
 from uuid import UUID
@@ -23,7 +22,7 @@ from ..models import IdempotencyKey
 from ..recovery.support import display
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
-from .base import PATIENCE, database_of, may_read_bodies
+from .base import GLANCE, PATIENCE, database_of, may_read_bodies
 from .contents import response_of
 from .decision_pages import DecisionPages
 
@@ -55,7 +54,9 @@ class SingleKeyPages(DecisionPages):
         from .deferred import describe_told, find_references, find_repeats, may_be_double, summarize, tell_story
 
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
-        repeats = find_repeats(key, deadline=time.monotonic() + PATIENCE)
+        is_whole_search = request.GET.get("search") == "whole"
+        repeats = find_repeats(key, seconds=PATIENCE if is_whole_search else GLANCE)
+        whole_search_url = self.address(key._state.db, "change", key.pk, search="whole")
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
@@ -64,6 +65,7 @@ class SingleKeyPages(DecisionPages):
             "repeats_advice": display.NEW_KEY if may_be_double(key, repeats.records) else "",
             "searched": display.describe_search(is_cut_short=repeats.is_cut_short) if repeats.is_searched else "",
             "is_partial": repeats.is_cut_short,
+            "whole_search_url": "" if is_whole_search else whole_search_url,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "request_line": display.find_request_line(key) if may_read_bodies(request) else None,
             "told": describe_told(key),

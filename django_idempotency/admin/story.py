@@ -1,7 +1,9 @@
 """The texts on the page of one record: a list of what happened, and a summary for the person who does support.
 
 The summary also considers *repeats*: requests of the same caller under other keys, which are equal to this one or close
-to it in time. A repeat may mean that the customer has paid twice.
+to it in time. A repeat may mean that the customer has got the same thing twice.
+
+A record does not say whether money has moved, so what the customer is told never speaks of a payment.
 """
 
 from __future__ import annotations
@@ -41,15 +43,15 @@ class Summary:
     advice: Any = ""
 
 
-_WAIT = gettext_lazy("We are still checking whether it went through. Please don't pay again.")
+_WAIT = gettext_lazy("We are still checking whether it went through. Please don't try again yet.")
 # This does not say that a retry is safe, because a client may send a new key for what the customer takes for a retry.
 _DONE = Summary(
     "good",
     gettext_lazy("Done once"),
-    gettext_lazy("It went through. You don't need to pay again."),
+    gettext_lazy("It went through. You don't need to do it again."),
     gettext_lazy(
         "This is about what they sent first, even if they saw an error after it. If they changed something and sent it "
-        "again, look at the payments."
+        "again, look at your own rows."
     ),
 )
 _DONE_LONG_AGO = replace(
@@ -59,31 +61,31 @@ _REDIRECTED = Summary(
     "open",
     gettext_lazy("Sent to another page"),
     _WAIT,
-    gettext_lazy("A redirect does not say whether it went through. Look at the payments."),
+    gettext_lazy("A redirect does not say whether it went through. Look at your own rows."),
 )
 _SHOWN = Summary(
     "open",
     gettext_lazy("Answered with a page"),
     _WAIT,
-    gettext_lazy("The page may have said that it was declined. Look at the payments."),
+    gettext_lazy("The page may have said that it was declined. Look at your own rows."),
 )
 _UNSAID = Summary(
     "open",
     gettext_lazy("Answered without a result"),
     _WAIT,
-    gettext_lazy("The record does not say whether it went through. Look at the payments."),
+    gettext_lazy("The record does not say whether it went through. Look at your own rows."),
 )
 _ACCEPTED = Summary(
     "open",
     gettext_lazy("Accepted, and perhaps still open"),
     _WAIT,
-    gettext_lazy("It may have succeeded or failed since, or still wait for them or their bank. Look at the payments."),
+    gettext_lazy("It may have succeeded or failed since, or still be waiting. Look at your own rows."),
 )
 _REFUSED = Summary(
     "open",
     pgettext_lazy("idempotency", "Refused"),
     _WAIT,
-    gettext_lazy("It may have been refused because they have paid already. Look at the payments first."),
+    gettext_lazy("It may have been refused because it was done already. Look at your own rows first."),
 )
 _DECLINED = Summary(
     "good",
@@ -98,24 +100,29 @@ _GIVEN_UP = Summary(
 _FAILED = Summary(
     "open",
     gettext_lazy("Ended with an error"),
-    gettext_lazy("Something went wrong. Please don't pay again before we have looked into it."),
-    gettext_lazy("Look at the payments before they pay again."),
+    gettext_lazy("Something went wrong. Please don't try again before we have looked into it."),
+    gettext_lazy("Look at your own rows before they try again."),
 )
 _REPEATED = Summary(
     "open",
     gettext_lazy("Sent again under another key"),
-    gettext_lazy("We received it more than once, and are checking what you have paid. Please don't pay again."),
+    gettext_lazy("We received it more than once, and are checking what was done. Please don't send it again."),
 )
 _NOT_ALONE = Summary(
     "open",
     gettext_lazy("Another request is close in time"),
-    gettext_lazy("We received another request at about that time, and are checking it. Please don't pay again."),
-    gettext_lazy("They may have meant both. A retry with a new card token looks the same. Compare the payments."),
+    gettext_lazy("We received another request at about that time, and are checking whether it is the same."),
+    gettext_lazy("They may have meant both. A retry with a new token looks the same. Compare what each has done."),
 )
 _CHECK_THE_OTHER = gettext_lazy(
-    "This one didn't go through. Before you pay again, let us check another one that came at about that time."
+    "This one didn't go through. Before you try again, let us check another one that came at about that time."
 )
-_UNCHECKED = Summary("open", gettext_lazy("Answered, and other requests are not checked"), _WAIT)
+_UNCHECKED = Summary(
+    "open",
+    gettext_lazy("Answered, and other requests are not checked"),
+    gettext_lazy("We are still checking your requests. Please don't try again yet."),
+)
+_IF_PAYMENT = gettext_lazy("If this is a payment, look at the payments before they pay again.")
 _IN_FLIGHT = {
     "in flight": Summary(
         "open", gettext_lazy("Running now"), gettext_lazy("It is running right now. Please wait a minute.")
@@ -143,19 +150,26 @@ _IN_FLIGHT = {
 
 
 def summarize(key: Any, repeats: Repeats) -> Summary:
+    summary = _summarize_with_repeats(key, repeats)
+    if key.operation is None or summary.tone == "good":
+        return summary
+    return replace(summary, advice=f"{summary.advice} {_IF_PAYMENT}".strip())
+
+
+def _summarize_with_repeats(key: Any, repeats: Repeats) -> Summary:
     summary = _summarize_alone(key)
     if summary.tone != "good":
         return summary
-    # "Done once" and "Declined" are true of this key, but perhaps not of the payment.
-    perhaps_paid = [other for other in repeats.records if may_have_run(other)]
-    if any(is_equal(key, other) for other in perhaps_paid):
+    # "Done once" and "Declined" are true of this key, but perhaps not of what the customer wanted.
+    perhaps_done = [other for other in repeats.records if may_have_run(other)]
+    if any(is_equal(key, other) for other in perhaps_done):
         return _REPEATED
-    if perhaps_paid and may_have_run(key):
-        return _NOT_ALONE
-    if perhaps_paid:
-        return replace(summary, tone="open", tell=_CHECK_THE_OTHER)
     if repeats.is_cut_short:
         return _UNCHECKED
+    if perhaps_done and may_have_run(key):
+        return _NOT_ALONE
+    if perhaps_done:
+        return replace(summary, tone="open", tell=_CHECK_THE_OTHER)
     return summary
 
 

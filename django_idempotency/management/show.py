@@ -132,7 +132,7 @@ def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) 
     if search.keys:
         deadline = time.monotonic() + time_limit / 10  # Whoever looks up one key does not expect to wait.
         for record in records:
-            record.repeats = find_repeats(record, deadline)
+            record.repeats = find_repeats(record, seconds=deadline - time.monotonic())
         return
     repeats = match_repeats(records)  # The search has read the records of these scopes already.
     for record in records:

@@ -37,6 +37,7 @@ from ..base import KeyPages, databases_of
 from . import data, figures
 from .faults import mark_up_fault
 from .figures import format_number
+from .given_up import list_given_up
 from .series import DEFAULT, RANGES, Range, find_peaks
 
 CHARTS_AT_ONCE = 8
@@ -66,6 +67,8 @@ def show_dashboard(pages: KeyPages, request: HttpRequest, alias: str, *, may_res
         "signs": find_signs(alias) if "signs" in request.GET else None,
         "search_url": address("dashboard", signs="records"),
     }
+    if context["notices"]:  # One of them has the number of the calls that were given up.
+        context["given_up"] = list_given_up(pages, request, alias)
     return pages.render(request, "dashboard.html", context)
 
 

@@ -61,7 +61,7 @@ ROWS_STAY = gettext_lazy(
     "The operation's own rows stay as they are, such as an order that is being paid. You must correct them afterwards."
 )
 NEW_KEY = gettext_lazy(
-    "The client made a new key for the same request. Unless the customer meant it twice, one of them may need a refund."
+    "The client made a new key for the same request. Unless the customer meant it twice, one may have to be undone."
 )
 DERIVED_KEY = gettext_lazy(
     "If another system has shown this key, it is found only until the request has its answer. Search by customer."
@@ -260,7 +260,7 @@ def format_exact_time(when: datetime) -> str:
 def describe_search(*, is_cut_short: bool) -> str:
     """Say whether the search for the other requests of a key has read all records."""
     if is_cut_short:
-        return _("The search for other requests ran out of time. Look at the payments.")
+        return _("The search for other requests ran out of time, and is incomplete.")
     return _("All records were searched for other requests.")
 
 

@@ -1,11 +1,13 @@
 """Find what else a caller has sent to an endpoint: a client that makes a new key for its retry pays twice.
 
 The *repeats* of a record are the records that may be such a retry. One kind has an equal fingerprint. The other kind
-differs, for example by a new card token, but was sent close in time and was not refused.
+differs, for example by a new card token, but was sent close in time and was not refused. Only the record of an
+operation has that kind: elsewhere, two different requests in a row are ordinary, such as those for two parcels.
 """
 
 from __future__ import annotations
 
+import time
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable
@@ -43,10 +45,11 @@ class Repeats:
     """Whether the time ran out, so that there may be more."""
 
 
-def find_repeats(record: Any, deadline: float) -> Repeats:
-    """Search all records of the same database. The deadline is by ``time.monotonic()``."""
+def find_repeats(record: Any, seconds: float) -> Repeats:
+    """Search all records of the same database, for at most so many seconds."""
     if not _is_comparable(record, find_webhook_endpoints()):
         return Repeats()
+    deadline = time.monotonic() + seconds  # Only now, because a worker's first look at the views imports modules.
     alias = record._state.db  # noqa: SLF001 - documented
     # The claims by themselves, because they are few, and so are found even if the time runs out. And first, because
     # one that is sealed meanwhile is then found among the others.
@@ -101,7 +104,7 @@ def _choose(record: Any, others: Iterable[Any]) -> list[Any]:
     """Return the equal records and the close successes, in the order of time. Of too many, keep the nearest."""
     chosen = {}
     for other in others:
-        is_close = abs(other.claimed_at - record.claimed_at) <= CLOSE
+        is_close = record.operation is not None and abs(other.claimed_at - record.claimed_at) <= CLOSE
         if other.pk != record.pk and (is_equal(record, other) or (is_close and may_have_run(other))):
             chosen[other.pk] = other
 
@@ -116,7 +119,8 @@ def _select(record: Any, records: QuerySet[IdempotencyKey]) -> Any:
     """Return those that ``_choose`` would keep, because a partner can have very many."""
     equal = Q(fingerprint=bytes(record.fingerprint))
     is_refused = Q(response_status__range=(400, 499))
-    others = records.filter(equal | ~is_refused, scope=record.scope).exclude(pk=record.pk)
+    wanted = equal if record.operation is None else equal | ~is_refused
+    others = records.filter(wanted, scope=record.scope).exclude(pk=record.pk)
     received = Value(record.claimed_at)
     gap = Greatest(span(F("claimed_at"), received), span(received, F("claimed_at")))
     return with_ages(others).order_by(Case(When(equal, then=0), default=1), gap)[:_MOST]

@@ -12,16 +12,20 @@ from unittest.mock import Mock
 import httpx
 import pytest
 import requests
+from django.contrib import admin
 from django.core.management import call_command
 from django.core.management.base import CommandError
 from django.db import OperationalError, connection, transaction
 from django.test import override_settings
 from django.urls import reverse
 
+from django_idempotency.admin.dashboard import given_up
+from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotExecuted, System, operation
 from django_idempotency.outbound import send_request
 from django_idempotency.recovery.sweeping import SweepOutcome, sweep
+from tests.support.databases.records import count
 
 from .phased_helpers import lapse, put_up, three_lines
 from .site import problem
@@ -132,6 +136,34 @@ def test_a_sealed_key_says_that_we_gave_up_and_why(key_page, site, caplog, send,
     assert "Declined" not in page
     assert f"we gave up, because {why}" in caplog.text
     assert "card 4242" not in page + caplog.text
+
+
+@pytest.mark.parametrize("finish", [sweep_once, lambda: None], ids=["by a sweeper", "by a retry"])
+def test_the_dashboard_links_to_the_key_of_a_call_that_was_given_up(
+    client, admin_user, settings, site, monkeypatch, finish
+):
+    urls = settings.ROOT_URLCONF
+    start_payment(site, unreachable)
+    six_minutes_pass()
+    finish()
+    assert site.send().status_code == 402
+    settings.ROOT_URLCONF = urls
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"COUNTS": True}
+    count(RequestOutcome.GIVEN_UP, 1)
+    client.force_login(admin_user)
+    dashboard = reverse("admin:django_idempotency_idempotencykey_dashboard")
+    link = reverse("admin:django_idempotency_idempotencykey_change", args=[IdempotencyKey.objects.get().pk])
+    assert link in client.get(dashboard).text
+
+    monkeypatch.setattr(given_up, "GLANCE", 0)
+    hurried = client.get(dashboard)
+    assert "This list is incomplete" in hurried.text
+    whole = hurried.context["given_up"]["whole_search_url"]
+    assert link in client.get(whole).text
+
+    keys = admin.site.get_model_admin(IdempotencyKey)
+    monkeypatch.setattr(keys, "has_view_permission", lambda request, obj=None: obj is None)
+    assert link not in client.get(whole).text
 
 
 def test_a_card_that_is_declined_after_an_outage_is_not_shown_as_given_up(key_page, site):

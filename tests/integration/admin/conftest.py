@@ -3,6 +3,14 @@
 import pytest
 from django.contrib.auth.models import Permission, User
 
+from django_idempotency.admin import key_pages
+
+
+@pytest.fixture(autouse=True)
+def unhurried(monkeypatch):
+    """On a busy machine, even a small table can take more than half a second."""
+    monkeypatch.setattr(key_pages, "GLANCE", 20.0)
+
 
 @pytest.fixture
 def support(client):

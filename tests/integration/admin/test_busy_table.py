@@ -108,8 +108,12 @@ def test_a_key_whose_repeats_were_not_all_read_is_not_done_once(large_table, sup
     key = answered(alice)
     page = text(support.get(page_of(key)))
     assert "other requests are not checked" in page
-    assert "idempotency show" in page
+    assert "is incomplete. Search all records" in page
     assert "Done once" not in page
+    whole = text(support.get(page_of(key), {"search": "whole"}))
+    assert "idempotency show" in whole
+    assert "Search all records" not in whole
+    assert "Done once" not in whole
 
     unfinished = claim(scope=key.scope)
     assert [each["url"] for each in support.get(page_of(key)).context["repeats"]] == [page_of(unfinished)]

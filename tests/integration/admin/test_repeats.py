@@ -22,6 +22,7 @@ from .search_helpers import LIST, VIEW, answered, find, page_of, text
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 SAME = b"s" * 32
+PAYMENT = "payments.card_payment"
 
 
 def pay_twice(user, *, first_status=201, **changes):
@@ -37,20 +38,21 @@ def test_each_key_of_the_same_request_leads_to_the_other(support, alice):
         page = support.get(page_of(key))
         assert page_of(other) in page.content.decode()
         assert gap in text(page)
-        assert "refund" in text(page)
+        assert "undone" in text(page)
         assert "Done once" not in text(page)
 
 
 def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_time_between_them(support, alice, capsys):
     now = timezone.now()
-    first = answered(alice, key="first", claimed_at=now - timedelta(seconds=5))
-    second = answered(alice, key="second", claimed_at=now)
+    first = answered(alice, key="first", claimed_at=now - timedelta(seconds=5), operation=PAYMENT)
+    second = answered(alice, key="second", claimed_at=now, operation=PAYMENT)
     for key, other, gap in ((first, second, "5 s later"), (second, first, "5 s earlier")):
         page = support.get(page_of(key))
         assert page_of(other) in page.content.decode()
         assert gap in text(page)
         assert page.context["verdict"].tone == "open"
-        assert "refund" not in text(page), "they may have meant both"
+        assert "look at the payments" in text(page)
+        assert "undone" not in text(page), "they may have meant both"
         assert "the same request" not in text(page)
     call_command("idempotency", "show", "first")
     assert "second, 5 s later: 201" in capsys.readouterr().out
@@ -59,17 +61,34 @@ def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_tim
     assert (shown["close_in_time"], shown["same_request"]) == ([str(second.pk)], [])
 
 
+def test_without_an_operation_a_different_request_close_in_time_is_no_repeat(support, alice, capsys):
+    for key in [answered(alice, key="first parcel"), answered(alice, key="second parcel")]:
+        page = support.get(page_of(key))
+        assert page.context["repeats"] == []
+        assert page.context["verdict"].title == "Done once"
+    assert text(find(support, "", "alice")).count("no other row") == 2
+    for arguments in (["first parcel"], ["--customer", "alice"]):
+        call_command("idempotency", "show", *arguments)
+        assert "other nearby" not in capsys.readouterr().out
+
+
+def test_the_success_of_an_operation_does_not_say_that_something_was_paid(support, alice):
+    verdict = support.get(page_of(answered(alice, operation="parcels.buy_label"))).context["verdict"]
+    assert verdict.title == "Done once"
+    assert "pay" not in f"{verdict.tell} {verdict.advice}"
+
+
 def test_on_the_next_day_the_list_has_times_that_can_be_compared(support, alice, capsys):
     start = timezone.now().replace(hour=0, minute=10, second=0) - timedelta(days=1)
     for seconds in (0, 5, 1505):
-        answered(alice, key=f"after-{seconds}", claimed_at=start + timedelta(seconds=seconds))
+        answered(alice, key=f"after-{seconds}", claimed_at=start + timedelta(seconds=seconds), operation=PAYMENT)
     call_command("idempotency", "show", "--customer", "alice")
     for shown in (text(find(support, "", "alice")), capsys.readouterr().out):
         assert all(each in shown for each in ("00:10:00", "00:10:05", "00:35:05", "5 s later", "25 min later"))
 
 
 def test_another_customer_or_endpoint_a_refusal_or_a_distant_request_is_no_repeat(support, alice):
-    key = answered(alice, fingerprint=SAME)
+    key = answered(alice, fingerprint=SAME, operation=PAYMENT)
     answered(alice, key="distant", claimed_at=key.claimed_at - timedelta(minutes=31))
     answered(alice, key="declined", status=402)
     answered(alice, fingerprint=SAME, endpoint="shop.views.refund:POST")
@@ -82,7 +101,7 @@ def test_another_customer_or_endpoint_a_refusal_or_a_distant_request_is_no_repea
 
 
 def test_of_many_requests_of_a_caller_the_equal_one_and_the_nearest_are_listed(support, alice):
-    key = answered(alice, fingerprint=SAME)
+    key = answered(alice, fingerprint=SAME, operation=PAYMENT)
     equal = answered(alice, key="equal", fingerprint=SAME, claimed_at=key.claimed_at - timedelta(hours=3))
     others = [answered(alice, key=f"k{n}", claimed_at=key.claimed_at + timedelta(seconds=n)) for n in range(1, 30)]
     listed = [each["url"] for each in support.get(page_of(key)).context["repeats"]]
@@ -92,13 +111,13 @@ def test_of_many_requests_of_a_caller_the_equal_one_and_the_nearest_are_listed(s
 def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_to_pay_again(support, alice):
     declined, paid = (text(support.get(page_of(key))) for key in pay_twice(alice, first_status=402))
     assert "Done once" in paid
-    assert "refund" not in paid + declined
-    assert "don't pay again" in declined
+    assert "undone" not in paid + declined
+    assert "don't send it again" in declined
 
 
 def test_a_customer_whose_second_card_has_paid_is_not_told_to_try_again(support, alice):
-    declined = answered(alice, key="first card", status=402)
-    answered(alice, key="second card")
+    declined = answered(alice, key="first card", status=402, operation=PAYMENT)
+    answered(alice, key="second card", operation=PAYMENT)
     page = text(support.get(page_of(declined)))
     assert "Declined" in page
     assert "To try again" not in page
@@ -123,7 +142,7 @@ def test_events_functions_and_converted_records_are_no_repeats(support, alice):
 
 def test_a_search_for_repeats_that_ran_out_of_time_says_so_and_gives_no_verdict(support, alice, monkeypatch, capsys):
     first, _second = pay_twice(alice)
-    monkeypatch.setattr(key_pages, "PATIENCE", 0)
+    monkeypatch.setattr(key_pages, "GLANCE", 0)
     page = support.get(page_of(first))
     assert "ran out of time" in text(page)
     assert "Done once" not in text(page)
@@ -145,7 +164,7 @@ def test_show_names_the_other_key_of_the_same_request(alice, capsys):
         call_command("idempotency", "show", *arguments)
         printed = capsys.readouterr().out
         assert "second, 8 s later: 201" in printed
-        assert "refund" in printed
+        assert "undone" in printed
     call_command("idempotency", "show", "first", "--json")
     printed = capsys.readouterr().out
     assert f'"same_request": ["{second.pk}"]' in json.dumps(json.loads(printed))

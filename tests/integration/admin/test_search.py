@@ -221,7 +221,7 @@ def test_the_example_shows_amounts_in_the_unit_of_their_currency(support, alice)
 class TestStory:
     def test_it_begins_with_what_to_tell_the_customer(self, support, subtests):
         cases = [
-            (answered, "Done once", "It went through. You don't need to pay again."),
+            (answered, "Done once", "It went through. You don't need to do it again."),
             (lambda user: answered(user, status=402), "Declined", "To try again, please start from the beginning."),
             (lambda user: answered(user, status=302), "Sent to another page", "We are still checking"),
             (
@@ -252,16 +252,16 @@ class TestStory:
                 "Answered without a result",
                 "We are still checking",
             ),
-            (lambda user: answered(user, status=500), "Ended with an error", "Please don't pay again before"),
+            (lambda user: answered(user, status=500), "Ended with an error", "Please don't try again before"),
             (
                 lambda user: answered(user, expires_at=timezone.now()),
                 "Done once",
-                "You don't need to pay again. The record has expired.",
+                "You don't need to do it again. The record has expired.",
             ),
             (lambda user: claim(), "Running now", "Please wait a minute."),
-            (lambda user: stale(), "Still checking: the worker is gone", "Please don't pay again."),
-            (lambda user: held(), "Still checking: the outcome is unknown", "Please don't pay again."),
-            (lambda user: held(sweep_after=NEVER), "Needs a decision", "Please don't pay again."),
+            (lambda user: stale(), "Still checking: the worker is gone", "Please don't try again yet."),
+            (lambda user: held(), "Still checking: the outcome is unknown", "Please don't try again yet."),
+            (lambda user: held(sweep_after=NEVER), "Needs a decision", "Please don't try again yet."),
         ]
         for make, title, tell in cases:
             with subtests.test(make=make, title=title, tell=tell):
@@ -269,14 +269,16 @@ class TestStory:
                 key = make(user)
                 page = text(support.get(page_of(key)))
                 assert re.search(rf"{re.escape(title)} Tell them: [^:]*{re.escape(tell)}", page)
+                advice = page.partition(title)[2].partition("What happened")[0]
+                assert not re.search("pay|paid|bank|refund", advice), "no operation has run"
                 key.delete()
 
     @pytest.mark.parametrize("status", [400, 409, 410, 422])
-    def test_after_a_refusal_other_than_402_support_looks_at_the_payments_first(self, support, alice, status):
+    def test_after_a_refusal_other_than_402_support_looks_at_the_rows_first(self, support, alice, status):
         answered(alice, key="paid yesterday", claimed_at=timezone.now() - timedelta(hours=20), fingerprint=b"other")
         page = text(support.get(page_of(answered(alice, status=status))))
         assert "Refused Tell them: We are still checking" in page
-        assert "Look at the payments first." in page
+        assert "Look at your own rows first." in page
         assert "Declined" not in page
         assert "from the beginning" not in page
 

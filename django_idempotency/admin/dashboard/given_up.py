@@ -1,0 +1,63 @@
+"""Find the keys of the calls that were given up, of which the counts know only the number.
+
+A record has that fact in a note, which is encrypted. So the database selects the operations that were taken over, as
+each one is before it gives up, and their notes are read here.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any
+
+from django.db.models import Case, Q, When
+from django.http import HttpRequest
+from django.utils import timezone
+
+from ...conf import current
+from ...monitoring import history
+from ...recovery.support.deadlines import read_in_time
+from ...recovery.support.display import describe_caller, describe_given_up, describe_request, format_exact_time
+from ..base import GLANCE, PATIENCE, KeyPages
+
+_PERIOD = timedelta(days=1)  # That of the notice with their number.
+_MOST_READ = 1000
+_MOST_LISTED = 10
+
+
+def list_given_up(pages: KeyPages, request: HttpRequest, alias: str) -> dict[str, Any] | None:
+    """Return the links to those keys that this person may see, or None if no call was given up."""
+    if not _is_any_counted(alias):
+        return None
+    is_whole_search = request.GET.get("search") == "whole"
+    deadline = time.monotonic() + (PATIENCE if is_whole_search else GLANCE)
+    read = read_in_time(_select_candidates(pages.get_queryset(request)), deadline)
+    keys = [key for key in read or () if describe_given_up(key) and pages.has_view_permission(request, key)]
+    listed = keys if is_whole_search else keys[:_MOST_LISTED]
+    return {
+        "links": [_describe_link(pages, key) for key in listed],
+        "is_partial": read is None or len(read) == _MOST_READ or len(listed) < len(keys),
+        "whole_search_url": "" if is_whole_search else pages.address(alias, "dashboard", search="whole"),
+    }
+
+
+def _is_any_counted(alias: str) -> bool:
+    with suppress(history.CountsUnavailable):
+        return current().COUNTS and history.count_given_up(alias, since=_PERIOD) > 0
+    return False
+
+
+def _select_candidates(keys: Any) -> Any:
+    is_recent = Q(sealed_at__gte=timezone.now() - _PERIOD) | Q(sealed_at__isnull=True)
+    taken_over = keys.filter(is_recent, operation__isnull=False, attempts__gt=1)
+    # After an outage, most of these have succeeded or still wait. They must not crowd out the others.
+    refusals_first = Case(When(response_status__gte=400, then=0), default=1)
+    with_notes = taken_over.defer(None).defer("response_body")
+    return with_notes.order_by(refusals_first, "-claimed_at")[:_MOST_READ]
+
+
+def _describe_link(pages: KeyPages, key: Any) -> tuple[str, str]:
+    return pages.address_of(
+        key
+    ), f"{describe_request(key)}, {describe_caller(key)}, {format_exact_time(key.claimed_at)}"

@@ -1,0 +1,141 @@
+"""What support reads about a key, and the lists, on a laptop and on a telephone."""
+
+import re
+from contextlib import closing, contextmanager
+from datetime import timedelta
+
+import pytest
+from django.contrib.auth.models import Permission, User
+from django.db import connections
+
+from django_idempotency.core.causes import Cause
+from django_idempotency.core.headers import GIVEN_UP
+from django_idempotency.core.request_outcomes import RequestOutcome
+from example_project.payments.models import Order
+from tests.integration.admin.search_helpers import answered, page_of
+from tests.support.databases.records import count, held
+from tests.support.databases.reviews import in_review
+
+from .dashboard_helpers import LIST, PAGE
+
+pytestmark = pytest.mark.django_db
+
+WIDTHS = pytest.mark.parametrize("width", [1280, 390])
+PARCEL = "shop.views.ParcelViewSet:create:POST"
+
+# Only the search for other requests sorts by fingerprint. It sleeps for longer than a page waits without being asked.
+SLOW_SEARCH = """
+ALTER TABLE idempotency_key RENAME TO fast_key;
+CREATE VIEW idempotency_key AS SELECT * FROM fast_key
+    WHERE (SELECT count(*) FROM pg_sleep(0.7 * (current_query() ~ 'ORDER BY CASE.*fingerprint')::int)) = 1
+"""
+USUAL_SEARCH = "DROP VIEW idempotency_key; ALTER TABLE fast_key RENAME TO idempotency_key"
+
+
+@pytest.fixture(scope="module")
+def keys(opened):
+    names = ("change_idempotencykey", "view_order")
+    User.objects.get(username="operator").user_permissions.add(*Permission.objects.filter(codename__in=names))
+    ann, tom, eve = (User.objects.create_user(name) for name in ("ann", "tom", "eve"))
+    order = Order.objects.create(owner=eve, amount=4200)
+    in_review("subscriptions.renew_subscription", "payment_gateway", Cause.NO_ANSWER, age=timedelta(minutes=100))
+    count(RequestOutcome.GIVEN_UP, 1)
+    payment = {"operation": "payments.pay_order", "status": 402, "attempts": 2}
+    answered(eve, key="declined", **payment)
+    return {
+        "parcels": [answered(ann, key=key, endpoint=PARCEL) for key in ("first", "second")],
+        "twice": [answered(tom, key=key, endpoint=PARCEL, fingerprint=b"same") for key in ("first", "second")],
+        "given up": answered(eve, response_headers=[[GIVEN_UP, "the call 'charge' was not executed"]], **payment),
+        "order": order,
+        "stuck": held(
+            scope=f"auth.user:{eve.pk} example_project.payments.views.OrderViewSet:pay:POST",
+            operation="payments.pay_order",
+            parameters=[{"parameters": {"order": str(order.pk), "card": "tok_1"}, "types": [], "terms": {}}],
+            steps=[],
+        ),
+    }
+
+
+@contextmanager
+def slow_search():
+    """Put a view in place of the table. A lock would also stop the query for the key itself."""
+    with closing(connections.create_connection("default")) as other, other.cursor() as cursor:
+        cursor.execute(SLOW_SEARCH)
+        try:
+            yield
+        finally:
+            cursor.execute(USUAL_SEARCH)
+
+
+def list_hidden(browser, selector):
+    """Return the text of each cell that is not wholly within the window, or is cut off."""
+    return browser.ask(
+        """return [...document.querySelectorAll(arguments[0])].filter(cell => {
+            const box = cell.getBoundingClientRect();
+            return !box.width || box.left < 0 || box.right > innerWidth || cell.scrollWidth > cell.clientWidth + 1;
+        }).map(cell => cell.textContent)""",
+        selector,
+    )
+
+
+@WIDTHS
+def test_the_page_of_a_stuck_operation_leads_to_its_order(keys, browser, tmp_path, width):
+    browser.resize(width, 900)
+    browser.open(page_of(keys["stuck"]))
+    browser.picture(tmp_path / "stuck.png", height=900)
+    assert list_hidden(browser, "[aria-labelledby=references] li") == []
+    browser.follow(browser.one("[aria-labelledby=references] a[href*='/order/']"))
+    assert str(keys["order"].pk) in browser.path
+
+
+@WIDTHS
+def test_the_dashboard_leads_to_the_key_that_was_given_up_and_not_to_a_declined_one(keys, browser, tmp_path, width):
+    browser.resize(width, 900)
+    browser.open(PAGE)
+    browser.picture(tmp_path / "dashboard.png", height=900)
+    assert browser.barriers("#given-up") == []
+    (link,) = browser.all("#given-up a")
+    browser.follow(link)
+    assert browser.path == page_of(keys["given up"])
+    assert browser.one("#verdict").text.startswith("Given up")
+
+
+@WIDTHS
+def test_two_parcels_are_neither_a_payment_nor_a_repeat(keys, browser, tmp_path, width):
+    browser.resize(width, 900)
+    for key, title in ((keys["twice"][0], "Sent again under another key"), (keys["parcels"][0], "Done once")):
+        browser.open(page_of(key))
+        assert browser.one("#verdict").text == title
+        assert not re.search("pay|paid|refund", browser.one(".idempotency-story").text)
+    assert browser.all("#repeats") == []
+    browser.picture(tmp_path / "parcel.png", height=900)
+
+
+@WIDTHS
+def test_a_slow_search_gives_no_verdict_and_links_to_the_whole_search(keys, browser, tmp_path, width):
+    browser.resize(width, 900)
+    with slow_search():
+        browser.open(page_of(keys["parcels"][0]))
+        browser.picture(tmp_path / "incomplete.png", height=900)
+        assert browser.one("#verdict").text == "Answered, and other requests are not checked"
+        assert "incomplete" in browser.one(".attention [role=status]").text
+        assert browser.barriers(".attention") == []
+        browser.follow(browser.link("Search all records"))
+        assert browser.one("#verdict").text == "Done once"
+
+
+@pytest.mark.parametrize("language", ["en", "de"])
+@pytest.mark.parametrize(
+    ("query", "wanted"),
+    [("", ".field-cause_now"), ("?state=sealed", ".field-caller"), ("find/?customer=tom", "td strong")],
+    ids=["unfinished", "answered", "customer"],
+)
+def test_a_list_hides_no_column_on_a_telephone(keys, browser, tmp_path, query, wanted, language):
+    browser.speak(language)
+    browser.open(f"{LIST}{query}")
+    browser.picture(tmp_path / "laptop.png", height=900)
+    browser.resize(390, 900)
+    browser.picture(tmp_path / "telephone.png", height=1200)
+    assert browser.one(f"#content {wanted}").text
+    assert list_hidden(browser, "#content table :is(th, td)") == []
+    assert browser.ask("return document.documentElement.scrollWidth") <= 390

@@ -1,0 +1,58 @@
+"""The page of an unfinished operation names the rows of its parameters."""
+
+import pytest
+from django.contrib.auth.models import Permission, User
+
+from django_idempotency.core.progress import Progress
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.storage.contents import write_progress
+from example_project.payments.models import Account, Order
+from tests.support.databases.records import held
+
+from .search_helpers import VIEW, page_of, text
+
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
+
+
+def stuck(*, endpoint=VIEW, **parameters):
+    key = held(endpoint=endpoint, operation="tests.stuck")
+    columns = write_progress(key.pk, Progress(key.operation, parameters=parameters), "default")
+    IdempotencyKey.objects.filter(pk=key.pk).update(**columns.as_fields())
+    return key
+
+
+def list_links(client, key):
+    return [each.url for each in client.get(page_of(key)).context["references"] if each.name != "user"]
+
+
+@pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}], ids=["plain", "encrypted"])
+def test_each_stuck_order_is_named_on_the_page_of_its_key(admin_client, alice, settings, encryption):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
+    for spell in (str, lambda pk: pk):
+        order = Order.objects.create(owner=alice, amount=4200)
+        key = stuck(order=spell(order.pk), card="tok_secret")
+        assert list_links(admin_client, key) == [f"/admin/payments/order/{order.pk}/change/"]
+        assert "tok_secret" not in text(admin_client.get(page_of(key)))
+
+
+def test_the_page_opens_if_the_parameters_cannot_be_decrypted(admin_client, alice, settings):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"ENCRYPTION_KEYS": ["k" * 32]}
+    key = stuck(order=Order.objects.create(owner=alice, amount=4200).pk)
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"ENCRYPTION_KEYS": ["x" * 32]}
+    assert list_links(admin_client, key) == []
+
+
+def test_a_row_is_named_as_text_and_only_to_those_who_may_view_it(support, alice):
+    account = Account.objects.create(owner=alice, currency="EUR", name="<b>hers")
+    key = stuck(account=account.pk)
+    assert "hers" not in text(support.get(page_of(key)))
+    assert str(account.pk) not in support.get(page_of(key)).text
+    User.objects.get(username="support").user_permissions.add(Permission.objects.get(codename="view_account"))
+    assert "&lt;b&gt;hers" in support.get(page_of(key)).text
+
+
+@pytest.mark.parametrize(("name", "is_linked"), [("user", True), ("user_id", True), ("amount", False)])
+def test_a_number_names_a_row_only_under_the_name_of_its_model(support, name, is_linked):
+    stranger = User.objects.create_user("stranger", id=4200)
+    key = stuck(endpoint="django.contrib.auth.tasks.join:RUN", **{name: stranger.pk})
+    assert ("/admin/auth/user/4200/change/" in support.get(page_of(key)).text) is is_linked
