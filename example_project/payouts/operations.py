@@ -29,4 +29,8 @@ def pay_out(op: Op, *, payout: str, attempt: int) -> Answer:
         status = op.call("transfer", lambda key: bank.send_transfer(body, key=key, timeout=op.call_timeout))["status"]
     except Declined:
         status = "failed"
+    if status not in ("paid", "failed") and not payouts.has_payment(payout, reference):
+        # The stored answer may be old. If the job has seen the transfer fail since, its payment must not come back.
+        transfer = bank.find_transfer(reference)
+        status = transfer["status"] if transfer else status
     return op.finish(lambda: payouts.settle(payout, reference, status))

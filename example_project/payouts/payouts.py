@@ -23,10 +23,19 @@ def lock_if_open(payout: UUID | str) -> Payout | None:
 def begin(payout: UUID | str, attempt: int, reference: str) -> dict[str, Any] | None:
     """Return what to send to the bank, or None if the payout is not open, or this attempt has begun before."""
     locked = lock_if_open(payout)
-    if locked is None or not locked.attempts.filter(number=attempt, reference="").update(reference=reference):
+    unbegun = Attempt.objects.filter(payout__pk=payout, number=attempt, reference="")
+    if locked is None:
+        if unbegun.exists():  # Its key now replays "nothing sent". If the other payment fails, a retry needs a new one.
+            Attempt.objects.get_or_create(payout_id=payout, number=attempt + 1)
+        return None
+    if not unbegun.update(reference=reference):
         return None
     Payment.objects.create(payout=locked, amount=locked.amount, reference=reference)
     return {"account": locked.payee.account, "amount": locked.amount, "reference": reference}
+
+
+def has_payment(payout: UUID | str, reference: str) -> bool:
+    return Payment.objects.filter(payout__pk=payout, reference=reference).exists()
 
 
 @transaction.atomic

@@ -9,11 +9,13 @@ import pytest
 from celery import current_app
 from django.db import connection
 
+from django_idempotency import failpoints
+from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import NotExecuted
 from django_idempotency.outbox import staging
 from django_idempotency.testing import recover_operations
-from example_project.payouts import jobs, tasks
+from example_project.payouts import jobs, operations, tasks
 from example_project.payouts.models import Attempt, Payee, Payment, Payout, Run
 
 from .paying.batches import RUN, payout_run
@@ -119,6 +121,57 @@ def test_a_transfer_that_can_move_money_is_logged_and_restored_if_its_payment_wa
     Payment.objects.all().delete()
     recover_operations()
     assert (desk.read_statuses(), caplog.text.count("has no payment")) == ([status], status != "failed")
+
+
+def retry_without_a_worker(desk, monkeypatch):
+    """Return the arguments of the task that waits for a worker."""
+    with monkeypatch.context() as patch:
+        patch.setattr(staging, "send_committed", lambda *_: None)
+        desk.retry()
+    StagedTask.objects.all().delete()
+    return {"payout": str(Payout.objects.get().pk), "attempt": 2}
+
+
+@pytest.fixture
+def pending_transfer(desk, monkeypatch):
+    """The worker has died just after storing the bank's "pending". The payee's account is good by now."""
+    with monkeypatch.context() as patch:
+        patch.setattr(staging, "send_committed", lambda *_: None)
+        desk.submit(add_payees("slow"))
+    StagedTask.objects.all().delete()
+    failpoints.arm("after_call_stored/transfer:raise")
+    with pytest.raises(OutcomeUnknown):
+        operations.pay_out(payout=str(Payout.objects.get().pk), attempt=1)
+    failpoints.arm("")
+    Payee.objects.update(account="ann")
+    return desk.bank.payments[0]
+
+
+def test_a_retry_pays_although_the_sweeper_first_finishes_the_failed_attempt(
+    desk, pending_transfer, monkeypatch, caplog
+):
+    pending_transfer["status"] = "failed"
+    jobs.settle_payouts()
+    arguments = retry_without_a_worker(desk, monkeypatch)
+    recover_operations()
+    tasks.pay_out.delay(**arguments).get()
+    assert (desk.read_statuses(), desk.list_paid_accounts()) == (["paid"], ["ann"])
+    assert "has no payment" not in caplog.text
+
+
+@pytest.mark.parametrize(("status", "account"), [("failed", "ann"), ("paid", "slow")])
+def test_a_payout_whose_task_has_met_a_restored_payment_is_paid_once(
+    desk, pending_transfer, monkeypatch, status, account
+):
+    Payment.objects.all().delete()
+    arguments = retry_without_a_worker(desk, monkeypatch)
+    recover_operations()
+    tasks.pay_out.delay(**arguments).get()
+    assert (desk.read_statuses(), len(desk.bank.keys_sent)) == (["paying"], 1)
+    pending_transfer["status"] = status
+    jobs.settle_payouts()
+    desk.retry()
+    assert (desk.read_statuses(), desk.list_paid_accounts()) == (["paid"], [account])
 
 
 def test_a_stale_save_does_not_let_a_retry_pay_again(desk):
