@@ -52,6 +52,13 @@ def count_share(source: AbstractSource) -> Decimal:
     return Decimal(max(source.amount_allocated, source.amount_debited) - source.amount_refunded)
 
 
+def count_new_debit(source: AbstractSource) -> Decimal:
+    """Return what ``save()`` of this copy would add to the debits that are booked."""
+    stored = Source.objects.get(pk=source.pk).amount_debited
+    debits = source.transactions.filter(txn_type=Transaction.DEBIT).aggregate(sum=Sum("amount", default=0))["sum"]
+    return Decimal(max(source.amount_debited - max(stored, debits), 0))
+
+
 def refuse_second_payment(order: AbstractOrder, amount: Decimal, other_sources: Any) -> None:
     covered = sum(count_share(source) for source in other_sources.exclude(transactions__txn_type=RELEASE))
     if covered and amount > max(order.total_incl_tax - covered, 0):

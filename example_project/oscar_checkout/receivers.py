@@ -35,8 +35,13 @@ def count_transaction(instance: Any, **_: Any) -> None:
 @transaction.atomic
 def check_source(instance: Any, **_: Any) -> None:
     cards = payments.find_cards(instance.order)
-    if not cards.exists() or cards.filter(pk=instance.pk).exists():
+    if not cards.exists() or getattr(instance, "is_captured", False):
         return  # What Stripe has done is always booked.
+    if cards.filter(pk=instance.pk).exists():
+        # debit() saves the total before its transaction is checked, and no atomic block may be there to undo that.
+        if added := payments.count_new_debit(instance):
+            payments.refuse_second_payment(instance.order, added, instance.order.sources)
+        return
     order = payments.lock(instance.order)  # Of two people who book a transfer at once, the second must see the first.
     payments.refuse_second_payment(order, payments.count_share(instance), order.sources.exclude(pk=instance.pk))
 

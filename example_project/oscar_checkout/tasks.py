@@ -55,6 +55,7 @@ def settle(intent_id: str) -> None:
 def book(source: AbstractSource) -> None:
     # An order of a hook that charged at once is debited without a transaction.
     if not source.amount_debited and not source.transactions.filter(txn_type=Transaction.DEBIT).exists():
+        source.is_captured = True  # The receivers refuse a debit that Stripe has not confirmed.
         source.debit(source.amount_allocated, reference=source.reference)
     if is_canceled(source.order) and source.amount_available_for_refund:
         logger.error("Order %s is canceled, but was charged. Refund %s.", source.order.number, source.reference)

@@ -7,6 +7,7 @@ import pytest
 from django.contrib.messages import ERROR
 from django.test import Client
 from oscar.apps.basket.models import Basket
+from oscar.apps.order.exceptions import InvalidPaymentEvent
 from oscar.apps.order.models import Order, ShippingEventType
 from oscar.apps.payment.models import Source, SourceType
 
@@ -15,6 +16,7 @@ from django_idempotency.outbox import stage
 from example_project.oscar_checkout import tasks, views
 from example_project.oscar_checkout.account import intents
 from example_project.oscar_checkout.admin import SourceAdmin
+from example_project.oscar_checkout.payments import is_paid
 from example_project.oscar_checkout.reports import find_unpaid_orders
 from tests.packages.extras.stripe_stand_in import error
 
@@ -153,6 +155,26 @@ def test_staff_cannot_mark_the_source_of_a_hold_as_debited(visit, order):
     amounts = {"amount_allocated": visit.price, "amount_debited": visit.price, "amount_refunded": 0}
     send_as_staff(f"/admin/payment/source/{source.pk}/change/", label="Called the customer", **fields, **amounts)
     assert order.sources.values_list("label", "amount_debited").get() == ("Called the customer", 0)
+
+
+@pytest.mark.parametrize("names_the_hold", [False, True])
+def test_a_debit_of_a_hold_outside_a_transaction_leaves_the_order_unpaid(visit, order, names_the_hold):
+    source = order.sources.get()
+    with pytest.raises(InvalidPaymentEvent):
+        source.debit(reference=source.reference if names_the_hold else "")
+    assert not is_paid(order)
+    with pytest.raises(InvalidPaymentEvent):
+        source.save()  # This copy still has the amount that was refused.
+    assert order in find_unpaid_orders(timedelta(0))
+    work()
+    visit.check_paid_once()
+
+
+def test_a_second_debit_of_a_captured_card_changes_no_total(visit, order):
+    work()
+    with pytest.raises(InvalidPaymentEvent):
+        order.sources.get().debit(visit.price)
+    assert order.sources.get().amount_debited == visit.price
 
 
 def test_staff_can_book_a_transfer_once_the_hold_is_released(visit, order):
