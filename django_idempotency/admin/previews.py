@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from copy import copy
 from dataclasses import dataclass
 from datetime import timedelta
@@ -61,4 +60,4 @@ def _summarize_as_answered(key: Any, status: int, data: Any) -> Summary:
     answered.response_headers = response.headers
     answered.response_body = response.body
     # The whole search, because a short one may give no verdict to check.
-    return summarize(answered, find_repeats(answered, deadline=time.monotonic() + PATIENCE))
+    return summarize(answered, find_repeats(answered, seconds=PATIENCE))
