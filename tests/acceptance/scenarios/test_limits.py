@@ -28,7 +28,7 @@ EXPECTED = {
     "recorded long field": [201, 201, 422],
     "key": [201, 400, 400],
     "key in JSON": [400, 400, 400],
-    "query": 201,
+    "query": 400,
     "content type": 201,
     "deep JSON": [201, 400, 400],
     "numbers in JSON": [201, 201, 201],

@@ -123,6 +123,7 @@ class TestList:
             ("needs a decision", False),
             ("outcome unknown", False),
             ("worker gone", False),
+            ("interrupted", False),
             (f"answered: the first {AT_MOST}", False),
         ]
 
