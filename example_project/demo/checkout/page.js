@@ -8,62 +8,102 @@ const seconds = (count) => new Promise((resume) => setTimeout(resume, count * 10
 // The trouble "rekey" is a page that makes a new key each time it loads. Then only the order prevents a second charge.
 const readOrder = () => JSON.parse(localStorage.getItem("order"));
 let order = readOrder();
-// The last order with protection, and the last without.
-const tried = JSON.parse(localStorage.getItem("tried")) ?? {};
-let isBusy = false;
+// Each tab asks the server for the facts, and stores the order only when it acts. Otherwise it would erase another's.
+let facts = order?.facts ?? NOTHING;
+let busyWith = "";
+let wait = 0;
+let isOffline = false;
+
+// Return null if no whole answer comes. A network that is cut may also stay silent, so there is a time limit.
+async function ask(url, options) {
+  try {
+    const response = await fetch(url, { ...options, signal: AbortSignal.timeout(20_000) });
+    return { ok: response.ok, status: response.status, headers: response.headers, text: await response.text() };
+  } catch {
+    return null;
+  }
+}
+
+// Take over what other tabs have stored. Return false if one has started a new order.
+function catchUp() {
+  const stored = readOrder();
+  if (stored?.id !== order?.id) {
+    location.reload();
+    return false;
+  }
+  order = stored;
+  return true;
+}
+
+function changeOrder(change) {
+  if (!catchUp()) return;
+  change();
+  localStorage.setItem("order", JSON.stringify(order));
+}
 
 // All attempts at an order go the same way, in whichever tab. So the other way takes a new order.
 async function startOrder(isProtected) {
-  isBusy = true;
-  if (order) show();
-  const customer = await (await fetch("checkout/customers/", { method: "POST" })).json();
-  order = {
-    id: customer.order, token: customer.token, key: crypto.randomUUID(), isProtected,
-    isPaid: false, isRefused: false, said: "no answer", wait: 0, attempts: [], facts: NOTHING,
-  };
-  localStorage.setItem("order", JSON.stringify(order));
-  isBusy = false;
+  busyWith = "One moment…";
+  show();
+  const response = await ask("checkout/customers/", { method: "POST" });
+  isOffline = !response?.ok;
+  if (response?.ok) {
+    const customer = JSON.parse(response.text);
+    facts = NOTHING;
+    order = {
+      id: customer.order, token: customer.token, key: crypto.randomUUID(), isProtected,
+      isPaid: false, isRefused: false, said: "no answer", attempts: [], facts,
+    };
+    localStorage.setItem("order", JSON.stringify(order));
+  }
+  busyWith = "";
   show();
 }
 
 async function pay() {
   let trouble = "nothing"; // Only the first attempt goes wrong.
-  if (!order.attempts.length) {
-    order.trouble = trouble = $("[name=trouble]:checked").value;
-  } else {
-    order.attempts.at(-1).facts ??= order.facts; // None came if the page was left.
-  }
-  isBusy = true;
+  changeOrder(() => {
+    if (!order.attempts.length) order.trouble = trouble = $("[name=trouble]:checked").value;
+    else order.attempts.at(-1).facts ??= facts; // None came if the page was left.
+  });
+  busyWith = "Paying…";
   const attempts = trouble === "tap" ? [send(), send()] : [send(trouble)];
   if (trouble === "reload" || trouble === "rekey") return location.reload();
   if (trouble === "close") return location.replace("closed/");
   await Promise.all(attempts);
-  isBusy = false;
+  busyWith = "";
+  show();
   await refreshFacts();
 }
 
 async function send(trouble = "nothing") {
-  const attempt = { key: order.key, said: "asked to pay…" };
-  order.attempts.push(attempt);
+  changeOrder(() => order.attempts.push({ key: order.key, said: "asked to pay…" }));
+  const number = order.attempts.length - 1;
   show();
-  const response = await fetch(`${order.isProtected ? "api" : "unprotected"}/orders/${order.id}/pay/`, {
+  const response = await ask(`${order.isProtected ? "api" : "unprotected"}/orders/${order.id}/pay/`, {
     method: "POST",
     headers: { ...authHeaders(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
     body: JSON.stringify({ card: "good", amount: PRICE }),
     keepalive: true, // The request arrives even if the page is left.
-  }).catch(() => null);
-  order.said = attempt.said = describe(response);
-  order.isPaid ||= Boolean(response?.ok);
-  order.isRefused ||= isRefusedByOrder(response);
+  });
+  changeOrder(() => {
+    order.said = order.attempts[number].said = describe(response);
+    order.isPaid ||= Boolean(response?.ok);
+    order.isRefused ||= isRefusedByOrder(response);
+  });
   await refreshFacts();
-  attempt.facts = order.facts;
-  const wait = Number(response?.headers.get("Retry-After"));
-  for (order.wait = wait; order.wait > 0 && !order.isPaid; order.wait--) {
+  changeOrder(() => (order.facts = order.attempts[number].facts = facts));
+  const retryAfter = Number(response?.headers.get("Retry-After"));
+  for (wait = retryAfter; wait > 0 && !isPaid(); wait--) {
     show();
     await seconds(1);
   }
-  if (wait && !order.isPaid) await send();
+  wait = 0;
+  if (retryAfter && !isPaid()) await send();
 }
+
+// A page whose key was refused learns from the order how the other attempt has ended.
+const isPaid = () => order.isPaid || (order.isRefused && facts.status === "paid");
 
 // The 409 of a key that is still running says when to retry. That of the order is final.
 const isRefusedByOrder = (response) => response?.status === 409 && !response.headers.has("Retry-After");
@@ -78,41 +118,48 @@ function describe(response) {
 const authHeaders = () => ({ Authorization: `Token ${order.token}` });
 
 async function refreshFacts() {
-  const askedOrder = order; // A new order may start before the response arrives.
+  if (!order) return;
+  const { id } = order;
   const { key } = order.attempts.at(-1) ?? order;
-  const response = await fetch(`checkout/facts/${key}/`, { headers: authHeaders() }).catch(() => null);
-  if (response?.ok) askedOrder.facts = await response.json();
-  // A page whose key was refused learns from the order how the other attempt has ended.
-  askedOrder.isPaid ||= askedOrder.isRefused && askedOrder.facts.status === "paid";
+  const response = await ask(`checkout/facts/${key}/`, { headers: authHeaders() });
+  if (order.id !== id) return; // A new order has started meanwhile.
+  isOffline = !response;
+  if (response?.ok) facts = JSON.parse(response.text);
   show();
 }
 
 function show() {
-  if (readOrder()?.id !== order.id) return location.reload(); // Another tab has started a new order.
-  localStorage.setItem("order", JSON.stringify(order));
+  if (!catchUp()) return;
+  const isBusy = Boolean(busyWith);
+  $("#offline").hidden = !isOffline;
+  $("#again").hidden = isBusy || order?.attempts.length === 0;
+  if (!order) return;
   const isUnderWay = order.attempts.length > 0;
   if (isUnderWay) $(`[value=${order.trouble}]`).checked = true;
   if (!isBusy) $("#protection").checked = order.isProtected; // If busy, it may be set for the next order.
   $("#protection").disabled = isBusy;
   $("#troubles").disabled = isUnderWay;
   $("#on").textContent = $("#protection").checked ? "on" : "off";
-  $("#pay").disabled = isBusy || order.isPaid;
+  $("#pay").disabled = isBusy || isPaid();
   $("#pay").textContent = nameButton();
-  $("#again").hidden = isBusy || !isUnderWay;
   $("#again").textContent = shouldOfferProtection() ? "New order, with protection" : "New order";
   $("#rows").replaceChildren(...[null, ...order.attempts].map(asRow));
-  if (isUnderWay) tried[Boolean(order.isProtected)] = order;
-  localStorage.setItem("tried", JSON.stringify(tried));
+  // The last order with protection, and the last without.
+  const tried = JSON.parse(localStorage.getItem("tried")) ?? {};
+  if (isUnderWay) {
+    tried[Boolean(order.isProtected)] = { ...order, isPaid: isPaid(), facts };
+    localStorage.setItem("tried", JSON.stringify(tried));
+  }
   Object.values(tried).forEach(showResult);
 }
 
-const shouldOfferProtection = () => order.isPaid && !order.isProtected;
+const shouldOfferProtection = () => isPaid() && !order.isProtected;
 
 function nameButton() {
-  if (order.isPaid) return "Paid ✓";
+  if (isPaid()) return "Paid ✓";
   const said = order.said[0].toUpperCase() + order.said.slice(1);
-  if (order.wait > 0) return `${said}, retrying in ${order.wait} s`;
-  if (isBusy) return "Paying…";
+  if (wait > 0) return `${said}, retrying in ${wait} s`;
+  if (busyWith) return busyWith;
   return order.attempts.length ? `${said}. Try again` : `Pay ${euros(PRICE)}`;
 }
 
@@ -123,10 +170,10 @@ function asRow(attempt, number, all) {
   else if (attempt) said = `${number}. new key ${attempt.key.slice(0, 4)}…: ${attempt.said}`;
   // The last line shows what is true now, the others what was true then.
   const isLast = number === all.length - 1;
-  let facts = order.facts;
-  if (!attempt) facts = NOTHING;
-  else if (!isLast && attempt.facts) facts = attempt.facts;
-  const { record, taken } = facts;
+  let shown = facts;
+  if (!attempt) shown = NOTHING;
+  else if (!isLast && attempt.facts) shown = attempt.facts;
+  const { record, taken } = shown;
   const row = document.createElement("tr");
   for (const text of [said, record, euros(taken)]) row.insertCell().textContent = text;
   return row;
@@ -156,16 +203,17 @@ $("#protection").addEventListener("change", async ({ target }) => {
   await startOrder(target.checked);
   target.focus();
 });
-addEventListener("storage", () => readOrder()?.id === order.id || location.reload());
+addEventListener("storage", ({ key }) => key !== "tried" && catchUp() && refreshFacts());
 $("#again").addEventListener("click", async () => {
-  await startOrder(order.isProtected || shouldOfferProtection());
+  await startOrder(order ? order.isProtected || shouldOfferProtection() : false);
   $("#pay").focus();
 });
 
 if (order) {
-  for (const attempt of order.attempts) if (!attempt.facts) order.said = attempt.said = "no answer";
-  order.wait = 0;
-  if (order.trouble === "rekey") order.key = crypto.randomUUID();
+  changeOrder(() => {
+    for (const attempt of order.attempts) if (!attempt.facts) order.said = attempt.said = "no answer";
+    if (order.trouble === "rekey") order.key = crypto.randomUUID();
+  });
   await refreshFacts();
 } else {
   await startOrder(false);

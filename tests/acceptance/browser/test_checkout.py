@@ -233,6 +233,52 @@ def test_with_protection_two_tabs_pay_once(browser, processor, switched_in):
     assert len(processor.control.effects()) == before + 1
 
 
+def test_a_second_tab_shows_what_the_first_has_paid_and_erases_nothing(browser):
+    def read():
+        return browser.ask("""
+            const parts = document.querySelectorAll("#pay, #without output, #rows tr:last-child td:last-child");
+            return [...parts].map((part) => part.textContent);
+        """)
+
+    first = browser.driver.current_window_handle
+    browser.driver.switch_to.new_window("tab")
+    second = browser.driver.current_window_handle
+    try:
+        browser.open("/")
+        assert until_ready(browser) == "Pay €20"
+        browser.driver.switch_to.window(first)
+        browser.one("[value=nothing]").click()
+        pay(browser)
+        for tab, reloads in ((second, False), (second, True), (first, False), (first, True)):
+            browser.driver.switch_to.window(tab)
+            if reloads:
+                browser.driver.refresh()
+            eventually(lambda: read() == ["Paid ✓", "You paid once", "€20"], "the tab shows the payment")
+    finally:
+        browser.driver.switch_to.window(second)
+        browser.driver.close()
+        browser.driver.switch_to.window(first)
+
+
+def test_after_a_cut_network_the_page_says_so_and_can_pay_again(browser):
+    browser.one("[value=nothing]").click()
+    browser.driver.set_network_conditions(offline=True, latency=0, throughput=0)
+    try:
+        browser.one("#protection").click()
+        assert until_ready(browser) == "Pay €20"
+        assert not browser.one("#protection").is_selected()
+        browser.one("#pay").click()
+        assert until_ready(browser) == "No answer. Try again"
+        browser.one("#again").click()
+        assert until_ready(browser) == "No answer. Try again"
+        assert browser.one("#offline").is_displayed()
+    finally:
+        browser.driver.delete_network_conditions()
+    pay(browser)
+    until_said(browser, "#without", "YOU PAID ONCE")
+    eventually(lambda: not browser.one("#offline").is_displayed(), "the warning is gone")
+
+
 def test_the_button_tells_an_error_from_silence(browser):
     browser.one("[value=bank]").click()
     browser.one("#pay").click()
