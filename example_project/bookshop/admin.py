@@ -6,10 +6,15 @@ from typing import Any
 
 from django import forms
 from django.contrib import admin
+from django.contrib.auth import get_user_model
 from django.http import HttpRequest
 
 from . import orders
 from .models import Payment
+
+NAMES = (get_user_model().USERNAME_FIELD, "first_name", "last_name", "email")
+USER_FIELDS = get_user_model()._meta.fields  # noqa: SLF001 - documented by Django
+OWNER_FIELDS = [f"order__owner__{field.name}" for field in USER_FIELDS if field.name in NAMES]
 
 
 class TransferForm(forms.ModelForm):  # type: ignore[type-arg]
@@ -30,11 +35,18 @@ class TransferForm(forms.ModelForm):  # type: ignore[type-arg]
 @admin.register(Payment)
 class PaymentAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
     form = TransferForm
-    fields = ("order", "amount", "paid_by", "paid_until")
     raw_id_fields = ("order",)
-    list_display = ("order", "product", "amount", "status", "begun_at", "session")
+    list_display = ("name_customer", "amount", "status", "product", "order", "begun_at", "session")
+    list_select_related = ("order__owner",)
     list_filter = ("status",)
-    search_fields = ("order__id", "session", "paid_by")
+    search_fields = ("order__id", "session", "paid_by", *OWNER_FIELDS)
+
+    def get_fields(self, request: HttpRequest, obj: Payment | None = None) -> Any:
+        return (*self.list_display, "paid_by", "paid_until") if obj else ("order", "amount", "paid_by", "paid_until")
+
+    @admin.display(description="customer")
+    def name_customer(self, payment: Payment) -> str:
+        return str(payment.order.owner)
 
     def save_model(self, request: HttpRequest, obj: Payment, form: Any, change: bool) -> None:
         orders.fulfil(obj)

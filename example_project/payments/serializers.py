@@ -70,9 +70,14 @@ class CardPaymentSerializer(serializers.ModelSerializer[CardPayment]):
 
 
 class OrderSerializer(serializers.ModelSerializer[Order]):
+    refunded = serializers.SerializerMethodField()
+
     class Meta:
         model = Order
-        fields = ("id", "amount", "status")
+        fields = ("id", "amount", "status", "refunded")
+
+    def get_refunded(self, order: Order) -> int:
+        return order.payment.refunded if hasattr(order, "payment") else 0
 
 
 class RefundSerializer(serializers.ModelSerializer[Refund]):

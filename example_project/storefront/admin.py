@@ -4,9 +4,10 @@ from typing import TYPE_CHECKING, Any
 
 from django import forms
 from django.contrib import admin
+from django.contrib.auth import get_user_model
 from django.http import HttpRequest
 
-from .models import Payment
+from .models import Payment, Refund
 
 if TYPE_CHECKING:
     ModelAdmin = admin.ModelAdmin[Payment]
@@ -14,6 +15,10 @@ if TYPE_CHECKING:
 else:
     ModelAdmin = admin.ModelAdmin
     ModelForm = forms.ModelForm
+
+NAMES = (get_user_model().USERNAME_FIELD, "first_name", "last_name", "email")
+USER_FIELDS = get_user_model()._meta.fields  # noqa: SLF001 - documented by Django
+OWNER_FIELDS = [f"order__owner__{field.name}" for field in USER_FIELDS if field.name in NAMES]
 
 
 class TransferForm(ModelForm):
@@ -42,10 +47,28 @@ class TransferForm(ModelForm):
 @admin.register(Payment)
 class PaymentAdmin(ModelAdmin):
     form = TransferForm
-    fields = ("order", "amount")
     raw_id_fields = ("order",)
-    list_display = ("order", "amount", "status", "intent", "tried_at", "is_disputed")
+    list_display = ("order", "name_customer", "amount", "describe_status", "intent", "tried_at", "is_disputed")
+    list_select_related = ("order__owner",)
     list_filter = ("status", "is_disputed")
+    search_fields = ("order__id", "intent", *OWNER_FIELDS)
+
+    def get_queryset(self, request: HttpRequest) -> Any:
+        return super().get_queryset(request).prefetch_related("order__refunds")
+
+    def get_fields(self, request: HttpRequest, obj: Payment | None = None) -> Any:
+        return self.list_display if obj else ("order", "amount")
+
+    @admin.display(description="customer")
+    def name_customer(self, payment: Payment) -> str:
+        return str(payment.order.owner)
+
+    @admin.display(description="status")
+    def describe_status(self, payment: Payment) -> str:
+        refunds = [refund for refund in payment.order.refunds.all() if refund.status not in Refund.FAILED]
+        made = sum(refund.amount for refund in refunds if refund.status == "succeeded")
+        sums = {"refunded": made, "being refunded": sum(refund.amount for refund in refunds) - made}
+        return ", ".join([payment.status, *(f"{amount} {words}" for words, amount in sums.items() if amount)])
 
     def save_model(self, request: HttpRequest, obj: Payment, form: Any, change: bool) -> None:
         from . import payments

@@ -280,12 +280,14 @@ def test_staff_can_book_a_transfer_only_once_a_debit_has_failed(pay, processor, 
     assert (pay(key="second"), read_status(), read_revenue()) == (409, "paid", 500)
 
 
-def test_staff_can_see_but_not_change_or_delete_a_payment(pay, order, staff):
+def test_staff_can_see_a_payment_but_neither_mark_it_as_paid_nor_delete_it(pay, order, staff):
     assert pay("slow") == 202
     payment = f"/admin/payments/payment/{order.payment.pk}"
     pages = ["/admin/payments/payment/?q=x", f"{payment}/change/", f"/admin/payments/order/{order.pk}/change/"]
     assert [staff.get(page).status_code for page in pages] == [200] * 3
-    assert [staff.post(f"{payment}/{view}/", {"post": "yes"}).status_code for view in ("change", "delete")] == [403] * 2
+    staff.post(f"{payment}/change/", {"charge": order.payment.charge, "status": "paid", "amount": 1})
+    assert staff.post(f"{payment}/delete/", {"post": "yes"}).status_code == 403
+    assert list(Payment.objects.values_list("status", "amount")) == [("paying", 500)]
 
 
 @pytest.mark.parametrize(("card", "status"), [("good", "paid"), ("slow", "paying")])
