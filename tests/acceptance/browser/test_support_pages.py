@@ -92,8 +92,9 @@ def test_the_page_of_a_stuck_operation_leads_to_its_order(keys, browser, tmp_pat
 def test_the_dashboard_leads_to_the_key_that_was_given_up_and_not_to_a_declined_one(keys, browser, tmp_path, width):
     browser.resize(width, 900)
     browser.open(PAGE)
-    browser.picture(tmp_path / "dashboard.png", height=900)
+    browser.picture(tmp_path / "dashboard.png", height=1500)
     assert browser.barriers("#given-up") == []
+    assert list_hidden(browser, "#groups :is(th, td)") == []
     (link,) = browser.all("#given-up a")
     browser.follow(link)
     assert browser.path == page_of(keys["given up"])
