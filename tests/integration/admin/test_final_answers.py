@@ -83,23 +83,24 @@ def test_a_recorded_answer_keeps_the_links_to_the_rows_and_no_other_result(
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
 
     @operation("tests.join")
-    def join(op):
+    def join(op, *, group_id, card):
         op.phase("group", lambda: Group.objects.create(name="paying").pk)
-        op.phase("token", lambda: "tok_secret")
+        op.phase("token", lambda: card)
         op.call("send", outside.send)
         return op.finish(dict)
 
     monkeypatch.setattr(references, "_find_models", lambda _key: [Group])  # This module belongs to no app.
-    key = held(join)
-    link = reverse("admin:auth_group_change", args=[Group.objects.get().pk])
-    assert link in admin_client.get(page_of(key)).text
+    parameters = {"group_id": Group.objects.create(name="given").pk, "card": "tok_secret"}
+    key = held(join, **parameters)
+    given, written = (reverse("admin:auth_group_change", args=[group.pk]) for group in Group.objects.order_by("pk"))
     decide(admin_client, key, "resolve", status=201, body="{}")
     page = admin_client.get(page_of(key)).text
-    assert link in page
+    assert given in page
+    assert written in page
     assert "#correct-your-own-rows" in page
     assert "tok_secret" not in str(stored_response(now(key)).headers)
-    assert link not in staff("view").get(page_of(key)).text
-    assert run_once(join, scope="tests", key=key.key, parameters={}).data == {}
+    assert given not in staff("view").get(page_of(key)).text
+    assert run_once(join, scope="tests", key=key.key, parameters=parameters).data == {}
 
 
 def test_an_operation_that_has_finished_itself_has_no_reminder(person):
