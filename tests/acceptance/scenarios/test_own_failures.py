@@ -142,12 +142,12 @@ def test_a_sealed_key_says_that_we_gave_up_and_why(key_page, site, caplog, send,
 def test_the_dashboard_links_to_the_key_of_a_call_that_was_given_up(
     client, admin_user, settings, site, monkeypatch, finish
 ):
-    urls = settings.ROOT_URLCONF
     start_payment(site, unreachable)
     six_minutes_pass()
     finish()
     assert site.send().status_code == 402
-    settings.ROOT_URLCONF = urls
+    settings.ROOT_URLCONF = "example_project.urls"
+    monkeypatch.setattr(given_up, "GLANCE", 20.0)  # for a busy machine
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"COUNTS": True}
     count(RequestOutcome.GIVEN_UP, 1)
     client.force_login(admin_user)

@@ -105,7 +105,7 @@ def test_a_search_that_the_database_ends_shows_the_history_of_a_released_key(lar
 
 
 def test_a_key_whose_repeats_were_not_all_read_is_not_done_once(large_table, support, alice):
-    key = answered(alice)
+    key = answered(alice, operation="payments.card_payment")
     page = text(support.get(page_of(key)))
     assert "other requests are not checked" in page
     assert "is incomplete. Search all records" in page

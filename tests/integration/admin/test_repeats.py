@@ -90,7 +90,7 @@ def test_on_the_next_day_the_list_has_times_that_can_be_compared(support, alice,
 def test_another_customer_or_endpoint_a_refusal_or_a_distant_request_is_no_repeat(support, alice):
     key = answered(alice, fingerprint=SAME, operation=PAYMENT)
     answered(alice, key="distant", claimed_at=key.claimed_at - timedelta(minutes=31))
-    answered(alice, key="declined", status=402)
+    answered(alice, key="declined", status=402, operation=PAYMENT)
     answered(alice, fingerprint=SAME, endpoint="shop.views.refund:POST")
     answered(User.objects.create_user("bob"), fingerprint=SAME)
     page = support.get(page_of(key))
