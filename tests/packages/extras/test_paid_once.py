@@ -28,6 +28,7 @@ def play(shop, seed):
     visit = shop.receive(seed)
     visit.play()
     visit.check_the_end()
+    visit.back_office.save_old_copies_of_every_model()
 
 
 def assert_that_a_visit_raises(failure, shop):

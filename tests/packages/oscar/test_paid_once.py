@@ -8,7 +8,7 @@ import pytest
 from django.contrib.messages import ERROR
 from oscar.apps.basket.models import Basket
 from oscar.apps.order.models import Order
-from oscar.apps.payment.models import Source
+from oscar.apps.payment.models import Source, Transaction
 
 from django_idempotency.outbox import stage
 from example_project.oscar_checkout.payments import is_paid
@@ -81,6 +81,12 @@ class OscarShop(Shop):
         sources = Source.objects.filter(order__basket=basket)
         return [Basket.objects.get(pk=basket.pk), *Order.objects.filter(basket=basket), *sources]
 
+    def list_models(self):
+        return [model for each in (Basket, Order, Source) for model in each._meta.app_config.get_models()]
+
+    def count_effects(self):
+        return Order.objects.count() + Transaction.objects.count()
+
     def run_jobs(self):
         let_pauses_run_out()
         sweep_and_work()
@@ -92,3 +98,4 @@ def test_money_moves_once_whatever_a_visitor_presses(shop, seed):
     visit = OscarShop(banks.Stripe(shop.stripe)).receive(seed)
     visit.play()
     visit.check_the_end()
+    visit.back_office.save_old_copies_of_every_model()

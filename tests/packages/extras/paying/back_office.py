@@ -1,10 +1,18 @@
 """What a shop's staff and its other code do to its rows during a visit."""
 
+from contextlib import suppress
 from random import Random
+
+from django.core import serializers
+from django.db import IntegrityError, transaction
 
 
 class Reopened(AssertionError):
     """Staff have booked a transfer, and the shop asks for the money again."""
+
+
+class BookedTwice(AssertionError):
+    """An order was shipped again, or the books have got another entry, although no money has moved."""
 
 
 class BackOffice:
@@ -14,6 +22,8 @@ class BackOffice:
         self.visit, self.shop, self.seed = visit, visit.shop, seed
         self.random = Random(f"back office {seed}")
         self.copies = []
+        self.versions = {}
+        """A copy of each row of the recipe in each state that it had during the visit."""
 
     def add_actions(self, actions):
         """Insert its own actions among the visitor's, whose first two break the bank and open the visit.
@@ -44,3 +54,29 @@ class BackOffice:
     def save_stale_rows(self):
         for row in self.copies:
             self.shop.save_row(row)
+
+    def read_every_row(self):
+        rows = [row for model in self.shop.list_models() for row in model._base_manager.order_by("pk")]
+        return {serializers.serialize("json", [row]): row for row in rows}
+
+    def keep_copies(self):
+        self.versions |= self.read_every_row()
+
+    def save_old_copies_of_every_model(self):
+        """Once the visit has ended, no old copy lets money move, or anything be shipped or booked again.
+
+        The order may be "paying" afterwards: an old copy can erase the processor's id, which a person must restore.
+        """
+        now = self.read_every_row()
+        effects = self.shop.count_effects()
+        for version, row in self.versions.items():
+            if version in now:
+                continue
+            print("saves", version)
+            with suppress(IntegrityError), transaction.atomic():  # A newer row may have taken its place.
+                self.shop.save_row(row)
+            self.visit.calm_down()
+            self.visit.ask_again()
+            self.visit.calm_down()
+            if self.shop.count_effects() != effects:
+                raise BookedTwice(version, effects, self.shop.count_effects())

@@ -57,6 +57,9 @@ class Accountant(Visit):
         if Payout.objects.with_status().filter(amount__in=self.transfers).exclude(status="paid"):
             raise Reopened(self.transfers)
 
+    def ask_again(self):
+        self.press(str(uuid4()), "retry")
+
     def begin_a_debit(self):
         Payee.objects.update(account="slow")
         self.reload()
@@ -153,6 +156,9 @@ class PayoutDesk(Shop):
 
     def place_order(self, owner):
         return [Payee.objects.create(account="good") for _ in AMOUNTS]
+
+    def list_models(self):
+        return Payout._meta.app_config.get_models()
 
     def list_rows(self, payees):
         return list(Payout.objects.all())

@@ -60,6 +60,9 @@ class Bookshop(Shop):
     def let_time_pass(self, duration):
         Payment.objects.update(begun_at=F("begun_at") - duration)
 
+    def count_effects(self):
+        return Shipment.objects.count()
+
     def check_books(self, order):
         """The customer gets what was paid for, and keeps no subscription of another attempt."""
         payment = Payment.objects.get()

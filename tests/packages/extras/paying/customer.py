@@ -106,6 +106,9 @@ class Customer(Visit):
         self.sent.append((self.open_a_tab(), self.bank.make_token("good")))
         self.bank.confirm(self.press(*self.sent[-1]), "good")
 
+    def ask_again(self):
+        self.pay_at_last()
+
     def begin_a_debit(self):
         if "slow" in self.shop.cards:
             self.sent.append((self.open_a_tab(), self.bank.make_token("slow")))

@@ -15,7 +15,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations.definitions import registry
 from example_project.payments import billing, checkout, jobs, ledger, orders, refunds
 from example_project.payments.factories import AccountFactory, SubscriptionFactory
-from example_project.payments.models import Account, CardPayment, Order, OrderRefund, Payment, Subscription
+from example_project.payments.models import Account, CardPayment, Order, OrderRefund, Payment, Subscription, Transfer
 
 from .banks import REFUNDED_BY_HAND, Processor
 from .customer import Customer
@@ -59,6 +59,9 @@ class OrderShop(Shop):
         is_unsettled = payment is not None and (payment.status, payment.amount) != ("paid", self.read_price(order))
         assert jobs.find_unsettled_orders(timedelta(0)).exists() == is_unsettled
         return order.status
+
+    def count_effects(self):
+        return Transfer.objects.count()
 
     def check_books(self, order):
         assert read_revenue() == self.read_paid_amount(order)
@@ -190,6 +193,9 @@ class AdminDesk(RefundDesk):
     def run_jobs(self):
         jobs.settle_payments()
 
+    def count_effects(self):
+        return Transfer.objects.count()
+
     def check_books(self, order):
         assert read_revenue() == -order.payment.refunded
 
@@ -245,8 +251,13 @@ class AccountShop(Shop):
         return AccountFactory(owner=owner, funds=0)
 
     def list_rows(self, account):
-        """The admin cannot change a card payment, and no other code has a reason to."""
         return [Account.objects.get(pk=account.pk), *Subscription.objects.all()]
+
+    def list_models(self):
+        return Account._meta.app_config.get_models()
+
+    def count_effects(self):
+        return Transfer.objects.count()
 
     def read_price(self, account):
         return PRICE

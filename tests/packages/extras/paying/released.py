@@ -46,6 +46,9 @@ class ReleasedShop(Shop):
     def list_rows(self, order):
         return super().list_rows(order) if self.saves_stale_rows else []
 
+    def list_models(self):
+        return [self.model] if self.saves_stale_rows else []
+
     def run_jobs(self):
         self.app.jobs.settle_payments()
 

@@ -3,11 +3,14 @@
 from datetime import date, timedelta
 from importlib import import_module
 
+from django.core import mail
 from django.db import transaction
 from django.db.models import F
 from django.http import HttpResponse
+from django.utils import timezone
 
 from django_idempotency import IdempotencyError
+from django_idempotency.models import IdempotencyKey
 from example_project.storefront.models import Order, Payment, Refund
 
 from . import banks
@@ -34,6 +37,11 @@ class Storefront(Shop):
     def run_jobs(self):
         load("jobs").check_payments()
         load("jobs").check_reversals()
+
+    def count_effects(self):
+        # The receipt's own key would hide a second task.
+        IdempotencyKey.objects.filter(state="sealed").update(expires_at=timezone.now())
+        return len(mail.outbox)
 
     def let_time_pass(self, duration):
         Payment.objects.update(tried_at=F("tried_at") - duration)

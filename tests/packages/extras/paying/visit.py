@@ -103,6 +103,11 @@ class Visit:
             print(action.__name__)
             action()
             self.check_ledger()
+            self.back_office.keep_copies()
+
+    def ask_again(self):
+        """Ask once more for what is done already."""
+        self.reload()
 
     def begin_a_debit(self):
         """Begin a payment that stays pending, if the visitor can choose one."""
