@@ -25,8 +25,6 @@ from .checkout import pay_by_form
 from .models import Order
 from .money import format_money
 
-LOGIN_URL = "rest_framework:login"
-
 
 class PaymentForm(forms.Form):
     # Hide this field, and let the processor's script put its token there. It must never hold a card's number.
@@ -45,7 +43,7 @@ def from_form_and_card(request: HttpRequest) -> str | None:
     return sha256(f"{key} {request.POST.get('card')}".encode()).hexdigest() if key else None
 
 
-@login_required(login_url=LOGIN_URL)
+@login_required
 @idempotent_view(key=from_form_and_card, mode=IdempotencyMode.PHASED, duplicates_wait=True)
 def pay(request: HttpRequest, pk: UUID) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
@@ -58,8 +56,10 @@ def pay(request: HttpRequest, pk: UUID) -> HttpResponse:
 
 
 @never_cache
-@login_required(login_url=LOGIN_URL)
+@login_required
 def show_order(request: HttpRequest, pk: UUID) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
     context = {"order": order, "status": order.status, "price": format_money(order.amount, Order.CURRENCY)}
+    if hasattr(order, "payment") and (refunded := order.payment.refunded):
+        context["refunded"] = format_money(refunded, Order.CURRENCY)
     return TemplateResponse(request, "payments/order.html", context)

@@ -39,9 +39,16 @@ print("page", b"is paid" in browser.get(f"/bookshop/orders/{order.pk}/").content
 """
 
 
-def test_the_copied_bookshop_sells_a_book_in_a_new_project(tmp_path, installed_wheel):
+@pytest.mark.parametrize("app", ["bookshop", pytest.param("sales", marks=pytest.mark.thorough)])
+def test_the_copied_bookshop_sells_a_book_in_a_new_project(tmp_path, installed_wheel, app):
     guide = (REPOSITORY / "docs/how-to/stripe-checkout.md").read_text(encoding="utf-8")
     copy, settings, urls, migrate, jobs = (block.text for block in blocks_of(section(guide, "Copy the app")))
+    if app != "bookshop":
+        copy = copy.replace(" bookshop\n", f" {app}\nrm {app}/migrations/0*.py\n")
+        settings, urls = (
+            text.replace('"bookshop"', f'"{app}"').replace("bookshop.", f"{app}.") for text in (settings, urls)
+        )
+        migrate = f"python manage.py makemigrations\n{migrate}"
     reader = Walkthrough(tmp_path, installed_wheel)
 
     def run(*commands):
@@ -49,7 +56,7 @@ def test_the_copied_bookshop_sells_a_book_in_a_new_project(tmp_path, installed_w
         return set(reader.printed.splitlines())
 
     (tmp_path / "buy.py").write_text(LOG_IN + BUY)
-    (tmp_path / "come_back.py").write_text(LOG_IN + COME_BACK)
+    (tmp_path / "come_back.py").write_text(LOG_IN + COME_BACK.replace("from bookshop", f"from {app}"))
     with CheckoutStandIn() as stand_in:
         run(START.format(url=stand_in.url), copy.replace("path/to/django-idempotency", f"'{REPOSITORY}'"))
         for name, text in [("settings.py", settings), ("urls.py", urls)]:
@@ -61,4 +68,4 @@ def test_the_copied_bookshop_sells_a_book_in_a_new_project(tmp_path, installed_w
         (session,) = stand_in.all("checkout.session")
         stand_in.complete(session)
         assert {"sweeper True", "page True"} <= run(jobs, "python manage.py shell <come_back.py")
-    assert not [path for path in (tmp_path / "bookshop").rglob("*.py") if "example_project" in path.read_text()]
+    assert not [path for path in (tmp_path / app).rglob("*.py") if "example_project" in path.read_text()]

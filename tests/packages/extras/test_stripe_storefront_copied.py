@@ -48,10 +48,16 @@ for entry in settings.CELERY_BEAT_SCHEDULE.values():
 """
 
 
-def test_the_copied_storefront_runs_in_a_new_project(tmp_path, installed_wheel):
+@pytest.mark.parametrize("app", ["storefront", pytest.param("sales", marks=pytest.mark.thorough)])
+def test_the_copied_storefront_runs_in_a_new_project(tmp_path, installed_wheel, app):
     guide = (REPOSITORY / "docs/how-to/stripe.md").read_text(encoding="utf-8")
     copy, settings, urls = (block.text for block in blocks_of(section(guide, "Copy the app")))
     (charge,) = (block.text for block in blocks_of(section(guide, "Charge a saved card")))
+    commands = ["migrate", "makemigrations --check", "shell <pay.py"]
+    if app != "storefront":
+        copy = copy.replace(" storefront\n", f" {app}\nrm {app}/migrations/0*.py\n")
+        settings, urls = settings.replace("storefront", app), urls.replace("storefront", app)
+        commands.insert(0, "makemigrations")
     reader = Walkthrough(tmp_path, installed_wheel)
 
     def run(*commands):
@@ -69,8 +75,8 @@ def test_the_copied_storefront_runs_in_a_new_project(tmp_path, installed_wheel):
         for name, text in [("settings.py", settings), ("urls.py", urls)]:
             with (tmp_path / "project" / name).open("a", encoding="utf-8") as file:
                 file.write(f"\n{text}")
-        (tmp_path / "pay.py").write_text(PRESS_PAY + charge.replace("pm_…", "card") + RUN_JOBS, encoding="utf-8")
-        commands = ["migrate", "makemigrations --check", "shell <pay.py"]
+        script = PRESS_PAY + charge.replace("pm_…", "card") + RUN_JOBS
+        (tmp_path / "pay.py").write_text(script.replace("from storefront", f"from {app}"), encoding="utf-8")
         printed = run(*(f"python manage.py {command}" for command in commands))
     assert {
         "No changes detected",
