@@ -23,7 +23,7 @@ def observe(connection: Any, on_entry: Callable[[], None], on_failed_write: Call
     connection.atomic_blocks = blocks = _Blocks(connection.atomic_blocks)
     blocks.on_entry = on_entry
     connection.idempotency_on_failed_write = on_failed_write
-    connection.__class__ = _report_failed_writes(type(connection))
+    connection.__class__ = _report_failed_writes(connection.__class__)
 
 
 def stop_observing(connection: Any) -> None:
