@@ -14,6 +14,7 @@ from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext as _, pgettext
 
 from ..core.errors import IdempotencyError
@@ -81,7 +82,7 @@ class DecisionPages(KeyPages):
         return {"no_decisions": text}
 
     def decide(self, request: HttpRequest, object_id: str, decision: ManualDecision) -> HttpResponse:
-        from .deferred import Refusal, ResultRejected
+        from .deferred import Refusal
 
         key: Any = self.get_object(request, unquote(object_id))
         if not self.has_view_permission(request, key):
@@ -102,7 +103,14 @@ class DecisionPages(KeyPages):
             return self._ask(request, key, decision, form)
         if decision.has_preview and "confirmed" not in request.POST:
             return self._ask_to_confirm(request, key, decision, form)
+        return self._carry_out_and_show(request, key, decision, form)
 
+    def _carry_out_and_show(
+        self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm
+    ) -> HttpResponse:
+        from .deferred import ResultRejected
+
+        rows = self._link_rows(request, key) if decision.has_preview else set()
         is_rejected = False
         try:
             self._carry_out(request, key, decision, form)
@@ -110,12 +118,22 @@ class DecisionPages(KeyPages):
             text = _("The operation failed with the result that was entered: %s. Correct it, and enter it again.")
             self.message_user(request, text % _explain_rejection(request, rejected), messages.ERROR)
             is_rejected = True
-        now = self.get_object(request, unquote(object_id))
+        now = self.get_object(request, str(key.pk))
         if now is None:  # It is released.
             return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         if is_rejected:
             return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _version_fields(now)))
+        if rows and (lost := rows - self._link_rows(request, now)):  # The seal has deleted the steps that named them.
+            links = format_html_join(", ", '<a href="{}">{} {}</a>', sorted(lost))
+            self.message_user(request, format_html("{} {}", _("Check the rows of this operation:"), links))
         return HttpResponseRedirect(self.address_of(key))
+
+    def _link_rows(self, request: HttpRequest, key: Any) -> set[tuple[str, str, str]]:
+        from .deferred import find_references
+
+        return {
+            (each.url, each.name, each.value) for each in find_references(key, self.admin_site, request) if each.url
+        }
 
     def _ask_to_confirm(
         self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm

@@ -76,6 +76,20 @@ def test_a_key_that_has_changed_gets_no_preview(person):
     assert "has changed" in told(send_first_step(person, held(), "resolve", owner_token=uuid4()))
 
 
+def test_the_page_after_a_recorded_result_links_to_the_rows(admin_client, no_operations, outside, monkeypatch):
+    @operation("tests.join")
+    def join(op, *, group_id):
+        op.call("send", outside.send)
+        return op.finish(dict)
+
+    monkeypatch.setattr(references, "_find_models", lambda _key: [Group])
+    group = Group.objects.create(name="given")
+    key = held(join, group_id=group.pk)
+    page = decide(admin_client, key, "succeeded", result="{}")
+    assert now(key).state == "sealed"
+    assert f'<a href="{reverse("admin:auth_group_change", args=[group.pk])}">' in told(page)
+
+
 @pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}])
 def test_a_recorded_answer_keeps_the_links_to_the_rows_and_no_other_result(
     admin_client, no_operations, outside, monkeypatch, settings, encryption
