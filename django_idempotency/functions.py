@@ -48,8 +48,8 @@ from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .operations.input_limits import refuse_beyond_limit
 from .scopes import have_tenants_schemas
 from .transactions.connecting import drop_lost_connections
+from .transactions.ending import require_commit
 from .transactions.request import RequestTransactions
-from .transactions.state import require_commit
 
 __all__ = ["once"]
 

@@ -17,7 +17,7 @@ from ..core.states import State
 from ..recovery.support.display import CAUSE_LABELS, ON_SCREEN, format_duration
 from ..storage.ages import SLOT_SCOPE, claim_conditions, claims_in_flight
 from ..storage.causes import system_of_claim
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .base import CLAIM_STATES, database_of, databases_of
 
 if TYPE_CHECKING:

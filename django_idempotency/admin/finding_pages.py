@@ -25,7 +25,7 @@ from ..recovery.support import display, finding
 from ..recovery.support.pasted import read_reference
 from ..recovery.support.repeats import match_repeats
 from ..transactions.connecting import closed_again
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from ..urls.discovery.protections import protections_of
 from ..urls.discovery.views import views_in_use
 from .base import PATIENCE, KeyPages, databases_of, is_same_caller, is_unreadable, mark_state

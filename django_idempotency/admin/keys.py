@@ -31,7 +31,7 @@ from ..recovery.support import display
 from ..storage.ages import with_ages
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..transactions.errors import error_class
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
 from .decision_pages import DECISION_SLUGS, find_decision
 from .filters import AT_MOST, FILTERS, DatabaseFilter, lists_sealed

@@ -11,7 +11,7 @@ from ..recovery.support.display import format_duration
 from ..storage.ages import span
 from ..storage.base import first_never
 from ..storage.dialects import Now
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .base import KeyPages, database_of
 
 _AT_ONCE = 100

@@ -9,7 +9,7 @@ from typing import Any
 from ..storage.ages import claims_in_flight
 from ..storage.contents import read_progress
 from ..storage.encryption import CannotDecrypt
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 
 _TEXT = "…"
 

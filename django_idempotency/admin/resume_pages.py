@@ -23,7 +23,7 @@ from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
 from ..recovery.support.display import CAUSE_LABELS
 from ..storage.ages import is_stale
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .base import URL_PREFIX, KeyPages
 from .filters import lists_sealed
 

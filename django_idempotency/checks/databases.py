@@ -26,7 +26,7 @@ from ..storage.retention.partitions import read_reach
 from ..storage.schema import is_missing
 from ..transactions import sqlstates
 from ..transactions.errors import error_class, sqlstate
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .grouping import name_some
 from .health import check_health
 from .layouts import check_citus, report_other_layout

@@ -39,9 +39,10 @@ from ..internals.django.db_savepoints import NestedSavepoint
 from ..notices import warn_once
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
+from ..transactions.ending import require_commit
 from ..transactions.errors import error_class, is_in_broken_transaction
 from ..transactions.on_commit import run_dropped_hooks
-from ..transactions.state import has_lost_connection, require_commit
+from ..transactions.state import has_lost_connection
 from ..transactions.writes import Writes, Written
 from . import corrections
 from .claim import Claim, HandlerResult, is_rolled_back

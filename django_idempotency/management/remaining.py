@@ -13,7 +13,7 @@ from ..core.wording import in_words, number_of
 from ..outbox import staged_tasks
 from ..storage.ages import is_paused, is_stale, needs_review, stale_for, unfinished_keys
 from ..storage.dialects import Now
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 
 
 @dataclass(frozen=True)

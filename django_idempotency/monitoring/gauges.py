@@ -14,7 +14,7 @@ from ..outbox.staged_tasks import measure_backlog
 from ..storage import store_for
 from ..storage.ages import claim_state, interrupted_keys, is_stale, needs_review, unfinished_keys
 from ..storage.retention import partitions
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .history import age_of_oldest, endpoint_of_scope
 
 

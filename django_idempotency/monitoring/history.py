@@ -28,7 +28,7 @@ from ..storage.ages import is_stale, needs_review, span, unfinished_keys
 from ..storage.base import as_kept
 from ..storage.dialects import DIALECTS, Interval, Now
 from ..storage.schema import is_missing
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 
 KEPT_FOR = timedelta(days=14)
 """The longest range of the dashboard. Prometheus keeps metrics for longer."""

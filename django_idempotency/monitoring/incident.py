@@ -20,7 +20,7 @@ from ..storage import store_for
 from ..storage.ages import is_stale, needs_review, span, unfinished_keys
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.dialects import InDoubtSince, Now, TurnedAwaySince
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 from .history import age_of_oldest, is_waiting
 
 _SOON = 300.0

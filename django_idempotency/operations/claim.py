@@ -46,9 +46,11 @@ from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.deferred_work import deferred_work, store_deferred_work
+from ..transactions.ending import not_left_open, require_commit
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
-from ..transactions.state import has_lost_connection, is_autocommit_off, mark_beginning, not_left_open, require_commit
+from ..transactions.silent_rollbacks import mark_beginning
+from ..transactions.state import has_lost_connection, is_autocommit_off
 from ..transactions.writes import Writes
 from .definitions import Definition, registry
 from .hold_reasons import (

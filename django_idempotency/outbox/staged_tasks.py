@@ -22,7 +22,7 @@ from ..storage.base import first_never
 from ..storage.dialects import Later, Now
 from ..storage.layouts import is_flat
 from ..storage.standbys import PRIMARY, primaries
-from ..transactions.state import time_limit
+from ..transactions.own_sql import time_limit
 
 BATCH = 200
 

@@ -35,7 +35,8 @@ from ..operations.discovery import definition_of, load_operations
 from ..operations.hooks import around_run
 from ..storage import Store, store_for
 from ..storage.contents import write_progress
-from ..transactions.state import mark_beginning, require_commit
+from ..transactions.ending import require_commit
+from ..transactions.silent_rollbacks import mark_beginning
 from .outside_answers import record_answer
 from .settling import SweepOutcome, SweptClaim, build_claim, report_record, sweep_claim
 

@@ -25,7 +25,9 @@ from ..storage import backlog
 from ..storage.ages import is_left_to_owner, is_paused, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.dialects import Now
-from ..transactions.state import mark_beginning, require_commit, time_limit
+from ..transactions.ending import require_commit
+from ..transactions.own_sql import time_limit
+from ..transactions.silent_rollbacks import mark_beginning
 
 if TYPE_CHECKING:
     from ..storage.ages import Keys

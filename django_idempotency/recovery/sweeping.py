@@ -35,8 +35,9 @@ from ..signals import report
 from ..storage import backlog, interrupted, store_for
 from ..transactions.blocks import refuse_outer_block
 from ..transactions.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
+from ..transactions.ending import not_left_open
 from ..transactions.errors import error_class
-from ..transactions.state import not_left_open, time_limit as limit_lock_waits
+from ..transactions.own_sql import time_limit as limit_lock_waits
 from . import pauses
 from .choosing import SystemReply, SystemState, choose_system
 from .settling import SweepOutcome, SweptClaim, sweep_next

@@ -26,8 +26,8 @@ from ..core.states import IdempotencyMode, Record
 from ..internals.django.querysets import delete_without_signals, read_uncached
 from ..models import Deadline
 from ..transactions import sqlstates
+from ..transactions.ending import not_left_open
 from ..transactions.errors import error_class, sqlstate
-from ..transactions.state import not_left_open
 from . import store_for
 from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
 from .backlog_sql import choose_fragments

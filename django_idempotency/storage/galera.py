@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..transactions.state import execute_unwrapped
+from ..transactions.own_sql import execute_unwrapped
 
 _nodes: dict[str, bool] = {}
 """Whether an alias leads to a cluster. Each process asks once."""

@@ -35,7 +35,7 @@ from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
 from ..transactions import sqlstates
 from ..transactions.errors import find_first_failure, sqlstate
-from ..transactions.state import execute_unwrapped
+from ..transactions.own_sql import execute_unwrapped
 from .base import Lease
 from .contents import ProgressColumns
 from .dialects import DIALECTS, Now

@@ -31,7 +31,7 @@ from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
 from ..transactions import sqlstates
 from ..transactions.errors import is_cut_short, is_in_broken_transaction, sqlstate
-from ..transactions.state import ONLY_LOCAL_SETTINGS
+from ..transactions.own_sql import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
 from .postgres import BEFORE_SEAL, DURABLY, PostgresStore, milliseconds
 from .round_trips import Extras, execute_after

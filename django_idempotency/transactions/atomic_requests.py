@@ -24,10 +24,12 @@ from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
 from .blocks import Block, explain_autocommit, refuse_outer_block
 from .connecting import drop_if_read_only
+from .ending import check_constraints, close_if_left_open
 from .local_settings import SettingsWatcher, read_values
 from .on_commit import defer_hooks
 from .request import RequestTransactions
-from .state import check_constraints, close_if_left_open, is_begun, is_used, mark_beginning, require_same_transaction
+from .silent_rollbacks import mark_beginning, require_same_transaction
+from .state import is_begun, is_used
 
 
 class AtomicRequests(RequestTransactions):

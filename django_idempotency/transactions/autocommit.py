@@ -24,7 +24,7 @@ from ..internals.django.db_patches import Patches
 from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, as_text, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
 from .local_settings import Values, find_changed, read_values, write_values
-from .state import execute_unwrapped
+from .own_sql import execute_unwrapped
 from .writes import Writes
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)*(INSERT|UPDATE|DELETE|MERGE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)

@@ -19,7 +19,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import BrokenTransaction
 from ..internals.django import db
 from ..internals.django.db_savepoints import Savepoint, SentSavepoint
-from .state import close_if_left_open, is_busy, release_savepoint
+from .ending import close_if_left_open
+from .silent_rollbacks import release_savepoint
+from .state import is_busy
 
 
 class Block:

@@ -14,7 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.psycopg import as_text
-from .state import ONLY_LOCAL_SETTINGS
+from .own_sql import ONLY_LOCAL_SETTINGS
 
 _CHANGE = re.compile(
     r"""

@@ -15,9 +15,10 @@ from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from .blocks import Block, refuse_outer_block
 from .deferred_work import store_deferred_work
+from .ending import require_commit
 from .errors import is_temporary
 from .on_commit import isolate_hooks
-from .state import mark_beginning, require_commit
+from .silent_rollbacks import mark_beginning
 
 logger = logging.getLogger("django_idempotency")
 

@@ -21,7 +21,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
-from .state import ONLY_LOCAL_SETTINGS, execute_unwrapped
+from .own_sql import ONLY_LOCAL_SETTINGS, execute_unwrapped
 from .statements import split
 
 logger = logging.getLogger("django_idempotency")

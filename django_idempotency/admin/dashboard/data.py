@@ -25,7 +25,7 @@ from ...storage.retention.partitions import list_partitions
 from ...storage.retention.removal import trusted_now
 from ...storage.retention.rules import PlannedAction, plan_actions
 from ...transactions import sqlstates
-from ...transactions.state import time_limit
+from ...transactions.own_sql import time_limit
 from .series import ANSWERED, Range, Series, build_series
 
 SAMPLE = 1000

@@ -32,7 +32,7 @@ from ...recovery.support.incident_texts import (
     write_notices,
 )
 from ...storage.ages import interrupted_keys
-from ...transactions.state import time_limit
+from ...transactions.own_sql import time_limit
 from ..base import KeyPages, databases_of
 from . import data, figures
 from .faults import mark_up_fault

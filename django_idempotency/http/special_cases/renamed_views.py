@@ -34,7 +34,7 @@ from ...models import IdempotencyKey, OutcomeCount
 from ...notices import log_once
 from ...storage.encryption import CannotDecrypt
 from ...transactions.connecting import background_connection, background_round
-from ...transactions.state import time_limit
+from ...transactions.own_sql import time_limit
 from ..layers import dotted_path, own_attribute
 
 SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.

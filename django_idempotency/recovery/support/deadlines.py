@@ -13,7 +13,7 @@ from django.db.models import QuerySet
 from ...core.contexts import contextmanager
 from ...transactions import sqlstates
 from ...transactions.errors import sqlstate
-from ...transactions.state import time_limit
+from ...transactions.own_sql import time_limit
 
 _SHORTEST = 0.5  # seconds. The limit also applies to the statements that take it back.
 _LONGEST = 7 * 24 * 3600  # PostgreSQL counts milliseconds in 32 bits.

@@ -22,7 +22,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...core.contexts import contextmanager
 from ...core.wording import in_words
-from ...transactions.state import transaction_on
+from ...transactions.own_sql import transaction_on
 from .intervals import Interval
 from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
 

@@ -6,7 +6,7 @@ import pytest
 from django.db import connection
 
 from django_idempotency.transactions.connecting import own_connection
-from django_idempotency.transactions.state import transaction_on
+from django_idempotency.transactions.own_sql import transaction_on
 from example_project.payments.models import Charge
 from tests.support.payments.payer import effects
 from tests.support.processes.servers import served

@@ -22,7 +22,7 @@ from django_idempotency.storage import store_for
 from django_idempotency.storage.retention import coverage
 from django_idempotency.transactions import connecting
 from django_idempotency.transactions.connecting import background_connection, own_connection
-from django_idempotency.transactions.state import transaction_on
+from django_idempotency.transactions.own_sql import transaction_on
 from tests.support.databases.advisory_locks import run_together
 from tests.support.payments.payer import effects
 from tests.support.processes.poolers import pgbouncer

@@ -25,7 +25,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.storage import store_for
 from django_idempotency.transactions.connecting import own_connection
-from django_idempotency.transactions.state import transaction_on
+from django_idempotency.transactions.own_sql import transaction_on
 from tests.support.payments.payer import effects
 from tests.support.sending.calls import ask
 from tests.support.sites.modes import LEASED, TRANSACTIONAL

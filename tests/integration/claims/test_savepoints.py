@@ -24,8 +24,8 @@ from django_idempotency.internals.psycopg import awaits_begin
 from django_idempotency.storage.round_trips import savepoint_on
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.errors import transient_cause
+from django_idempotency.transactions.own_sql import transaction_on
 from django_idempotency.transactions.request import RequestTransactions
-from django_idempotency.transactions.state import transaction_on
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.laboratory import LaboratoryFile
 

@@ -16,7 +16,7 @@ from django_idempotency.storage.retention.coverage import make_ahead, make_in_em
 from django_idempotency.storage.retention.partitions import list_partitions
 from django_idempotency.storage.retention.pruning import AnotherPruner, PruneOutcome, prune
 from django_idempotency.transactions.connecting import own_connection
-from django_idempotency.transactions.state import transaction_on
+from django_idempotency.transactions.own_sql import transaction_on
 from tests.support.databases.keys import Keys, new_claim, rival_of
 from tests.support.databases.partitions import (
     DAY,

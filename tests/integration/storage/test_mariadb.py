@@ -30,7 +30,7 @@ from django_idempotency.transactions.atomic_requests import AtomicRequests
 from django_idempotency.transactions.connecting import drop_if_broken, own_connection
 from django_idempotency.transactions.errors import is_connection_failure, transient_cause
 from django_idempotency.transactions.request import RequestTransactions
-from django_idempotency.transactions.state import require_same_transaction
+from django_idempotency.transactions.silent_rollbacks import require_same_transaction
 from tests.support.databases.backends import on_mariadb
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.lock_timeouts import count_lock_timeouts

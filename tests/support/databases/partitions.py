@@ -10,7 +10,7 @@ from typing import Any
 from django_idempotency.storage.retention import partitions
 from django_idempotency.storage.retention.intervals import Interval
 from django_idempotency.transactions.connecting import own_connection
-from django_idempotency.transactions.state import transaction_on
+from django_idempotency.transactions.own_sql import transaction_on
 
 from .keys import Keys, new_claim
 from .laboratory import Laboratory
