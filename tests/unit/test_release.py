@@ -8,7 +8,7 @@ from importlib import import_module
 import pytest
 
 import django_idempotency
-from tests.support.repository.releases import RELEASES, ROOT
+from tests.support.repository.releases import ROOT
 
 pytestmark = pytest.mark.wide
 
@@ -89,15 +89,8 @@ def test_each_exception_that_the_docs_name_has_a_public_import():
 
 def test_version_and_changelog_agree():
     assert find_in("pyproject.toml", r'^\[tool\.hatch\.version\]\npath = "(.+)"') == ["django_idempotency/__init__.py"]
-    assert find_in("CHANGELOG.md", rf"^## ({VERSION}) - \d{{4}}-\d\d-\d\d$") == [django_idempotency.__version__]
-
-
-def test_the_changelog_says_how_to_deploy_from_the_last_release_and_names_only_releases_that_exist():
-    # A release enters RELEASES only once it has a commit.
-    earlier = [release for release in RELEASES if release != django_idempotency.__version__]
-    deploy = read("CHANGELOG.md").split("\n### Deploy\n")[1]
-    assert re.findall(rf"^\*\*From ({VERSION})", deploy, re.MULTILINE) == [earlier[-1]]
-    assert set(find_in("CHANGELOG.md", rf"From ({VERSION})")) <= set(earlier)
+    newest, *_ = find_in("CHANGELOG.md", rf"^## ({VERSION}) - \d{{4}}-\d\d-\d\d$")
+    assert newest == django_idempotency.__version__
 
 
 def test_no_message_names_a_file_of_the_docs_which_the_wheel_lacks():

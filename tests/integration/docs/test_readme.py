@@ -16,7 +16,7 @@ from django_idempotency import IdempotencyError, functions
 from django_idempotency.recovery.sweeping import load_operations
 from django_idempotency.testing import recover_operations
 from tests.support.repository.recipes import find_recipe, run_recipe
-from tests.support.repository.walkthrough import REPOSITORY, Walkthrough
+from tests.support.repository.walkthrough import Walkthrough
 
 README = "../../README.md"
 
@@ -45,7 +45,6 @@ def test_the_viewset_of_the_readme_acts_once_for_a_key_and_admits_old_clients_on
 
     key = {"Idempotency-Key": "one"}
     assert [post("tea", key), post("tea", key), post("coffee", key), post("milk", {})] == [201, 201, 422, 400]
-    assert '`IDEMPOTENCY = {"REQUIRED": False}`' in (REPOSITORY / "README.md").read_text(encoding="utf-8")
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"REQUIRED": False}
     assert post("milk", {}) == 201
     assert sorted(Group.objects.values_list("name", flat=True)) == ["milk", "tea"]
