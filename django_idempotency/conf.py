@@ -18,7 +18,7 @@ from django.utils.encoding import force_bytes
 from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
-from .core import senders
+from .core import tenancy
 from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
@@ -113,10 +113,10 @@ def _flat_aliases(name: str, value: object) -> tuple[str, ...]:
     return _aliases(name, value)
 
 
-def _sender_parts(name: str, value: object) -> tuple[str, ...]:
+def _tenancy_parts(name: str, value: object) -> tuple[str, ...]:
     parts = tuple(value) if isinstance(value, Iterable) else (value,)
-    if not all(part in senders.PARTS for part in parts):
-        raise PolicyError(f"{name} must list some of {senders.PARTS}, not {value!r}.")
+    if not all(part in tenancy.PARTS for part in parts):
+        raise PolicyError(f"{name} must list some of {tenancy.PARTS}, not {value!r}.")
     return parts
 
 
@@ -187,7 +187,7 @@ SETTINGS: dict[str, Setting] = {
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
     "FINGERPRINT_IGNORES": Setting(
         (),
-        _sender_parts,
+        _tenancy_parts,
         "What a retry may change although it can choose a tenant: any of 'host', 'tenant', 'tenant_headers' and "
         "'credential'. List 'host' if one site has several names.",
     ),

@@ -155,7 +155,7 @@ class Claim:
     """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
     corrector: tuple[object, ...] = ()
-    """The sender and the address of the request, set by ``claim_key``. Only the same sender may correct a refusal."""
+    """The tenancy and the address of the request, set by ``claim_key``. A correction of a refusal must repeat them."""
 
     corrected: Record | None = None
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""

@@ -33,7 +33,7 @@ from ..core.errors import (
     TooLate,
     without_arguments,
 )
-from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_SENDER, EventRules
+from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_TENANCY, EventRules
 from ..core.headers import PACKED, PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -155,7 +155,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         scope=request.scope,
         key=request.key,
         fingerprint=make_fingerprint(request, policy.fingerprint),
-        fingerprint_scheme=SCHEME_WITH_SENDER,
+        fingerprint_scheme=SCHEME_WITH_TENANCY,
         owner_token=uuid4(),
         mode=policy.mode,
         lease=policy.lease.total_seconds(),

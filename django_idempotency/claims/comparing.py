@@ -1,6 +1,6 @@
 """Make the stored fingerprint of a request, and tell whether a record belongs to that request.
 
-A fingerprint is a hash of the request's content and of its *sender*, such as its host and tenant, under a secret. Each
+A fingerprint is a hash of the request's content and of its *tenancy*, such as its host and tenant, under a secret. Each
 record stores its *scheme*, the number of the method that made its fingerprint. Older records have other schemes or
 secrets, so the request is hashed again in their way before it counts as different.
 """
@@ -18,7 +18,7 @@ from ..core.fingerprint import (
     PLAIN_SCHEME,
     SCHEME_OF_FORMAT_1,
     SCHEME_OF_TOMBSTONES,
-    SCHEME_WITH_SENDER,
+    SCHEME_WITH_TENANCY,
     Content,
     FingerprintRules,
     JsonBody,
@@ -26,17 +26,17 @@ from ..core.fingerprint import (
     OpaqueBody,
     fingerprint,
 )
-from ..core.senders import add_sender, list_selections
 from ..core.states import ClaimRow, Record
+from ..core.tenancy import add_tenancy, list_selections
 from ..storage.encryption import require_key
 from .keyed_request import KeyedRequest
 
 
 def make_fingerprint(request: KeyedRequest, rules: FingerprintRules) -> bytes:
-    """Return the fingerprint of scheme ``SCHEME_WITH_SENDER``."""
+    """Return the fingerprint of scheme ``SCHEME_WITH_TENANCY``."""
     if request.call:
         return current().first_key.key_fingerprint(request.call.digest)
-    digest = add_sender(fingerprint(request.content, rules), request.compared_sender)
+    digest = add_tenancy(fingerprint(request.content, rules), request.compared_tenancy)
     return current().first_key.key_fingerprint(digest)
 
 
@@ -73,15 +73,15 @@ def list_fingerprints(
         from ..formats.fingerprints import fingerprint_of_format_1
 
         return (fingerprint_of_format_1(request.origin, content, rules) for content in contents)
-    if scheme == SCHEME_WITH_SENDER and request.call:
+    if scheme == SCHEME_WITH_TENANCY and request.call:
         return map(require_key(recorded).key_fingerprint, request.call.list_digests())
     if scheme in (PLAIN_SCHEME, KEYED_SCHEME):
         from ..formats.plain_fingerprints import plain_fingerprint
 
         digests = (plain_fingerprint(content, rules) for content in contents)
-    elif scheme == SCHEME_WITH_SENDER:
+    elif scheme == SCHEME_WITH_TENANCY:
         digests = (fingerprint(content, rules) for content in contents)
-        digests = (add_sender(digest, each) for digest in digests for each in list_selections(request.sender))
+        digests = (add_tenancy(digest, each) for digest in digests for each in list_selections(request.tenancy))
     else:
         raise StoreUnavailable(f"its record was fingerprinted by a later version of the package (scheme {scheme})")
     return digests if scheme == PLAIN_SCHEME else map(require_key(recorded).key_fingerprint, digests)

@@ -6,7 +6,7 @@ retry does not repeat those writes. The client may then fix its input and keep i
 The refusal must stay if the correction crashes or is released. So the correction claims a second record id, for which
 its own duplicates wait, and replaces the refusal only in the transaction of its seal.
 
-*Notes* are stored among the refusal's headers, and never sent. One has a hash of the *corrector*: the sender and the
+*Notes* are stored among the refusal's headers, and never sent. One has a hash of the *corrector*: the tenancy and the
 address that a correction must have too. The others have the fingerprints of earlier refused requests under the key.
 """
 
@@ -41,7 +41,7 @@ def note_correctable(response: RecordedResponse, claim: Claim) -> RecordedRespon
 def describe_corrector(request: KeyedRequest) -> tuple[object, ...]:
     content = request.content
     address = [each for each in content.url_kwargs.items() if is_part_of_address(each[0]) and each[0] != "the path"]
-    return request.compared_sender, content.principal, content.headers, address
+    return request.compared_tenancy, content.principal, content.headers, address
 
 
 def may_correct(record: Record, claim: Claim) -> bool:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from ..conf import current
 from ..core.fingerprint import Content
 from ..core.request_outcomes import RequestOutcome
-from ..core.senders import Sender
+from ..core.tenancy import Tenancy
 
 if TYPE_CHECKING:
     from ..core.spellings import ComparedCall
@@ -26,7 +26,7 @@ class KeyedRequest:
     :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
     :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
         what is recorded.
-    :param sender: the host, tenant, tenant headers and API key, which a retry must repeat too. A function has none.
+    :param tenancy: the host, tenant, tenant headers and API key, which a retry must repeat too. A function has none.
     :param call: the arguments of a function. New records compare them, and older ones compare ``equivalents``.
     """
 
@@ -37,7 +37,7 @@ class KeyedRequest:
     counted_as: RequestOutcome | None = None
     origin: object = field(default=None, repr=False)
     equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
-    sender: Sender = field(default=(), repr=False, kw_only=True)
+    tenancy: Tenancy = field(default=(), repr=False, kw_only=True)
     call: ComparedCall | None = field(default=None, repr=False, kw_only=True)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
@@ -47,6 +47,6 @@ class KeyedRequest:
         return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
 
     @property
-    def compared_sender(self) -> Sender:
+    def compared_tenancy(self) -> Tenancy:
         ignored = current().FINGERPRINT_IGNORES
-        return tuple(part for part in self.sender if part[0] not in ignored) if ignored else self.sender
+        return tuple(part for part in self.tenancy if part[0] not in ignored) if ignored else self.tenancy

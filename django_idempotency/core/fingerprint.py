@@ -21,13 +21,13 @@ from .headers import is_header_name
 
 # A scheme is a method of making the stored fingerprint. Each record stores the number of its scheme, and is compared by
 # that scheme. A worker that meets a number that it does not know answers 503, and not 422.
-SCHEME_WITH_SENDER = 102
-"""The scheme of new records: an HMAC of :func:`fingerprint` and of the sender, such as the host and the tenant."""
+SCHEME_WITH_TENANCY = 102
+"""The scheme of new records: an HMAC of :func:`fingerprint` and of the tenancy, such as the host and the tenant."""
 
 PLAIN_SCHEME, KEYED_SCHEME = 1, 101
-"""Storage formats 2 to 7 have no sender. They store a plain hash, or with ENCRYPTION_KEYS its HMAC: see formats/."""
+"""Storage formats 2 to 7 have no tenancy. They store a plain hash, or with ENCRYPTION_KEYS its HMAC: see formats/."""
 
-KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_SENDER)
+KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_TENANCY)
 
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
 """Migration 0002 gives these to the records of format 1, and to its tombstones, which mark keys that have expired."""
@@ -294,7 +294,7 @@ def is_part_of_address(name: str) -> bool:
 
 
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
-    """Return the SHA-256 of what ``rules`` compare of ``content``, for ``SCHEME_WITH_SENDER``."""
+    """Return the SHA-256 of what ``rules`` compare of ``content``, for ``SCHEME_WITH_TENANCY``."""
     # The text of a JSON document is unambiguous: no value can look like two others.
     return hashlib.sha256(canonical_json(describe(content, rules, _hash_json))).digest()
 

@@ -3,8 +3,8 @@
 A small rule for an old record is in the module that applies the rule. Formats 8 and 9 have the tables of format 7, and
 differ in what they hold. Since format 8:
 
-- A fingerprint has scheme 102: keyed, with the sender, and of the JSON that msgspec writes. That of a ``@once`` call is
-  made of one hash for each argument (``core/spellings.py``).
+- A fingerprint has scheme 102: keyed, with the tenancy, and of the JSON that msgspec writes. That of a ``@once`` call
+  is made of one hash for each argument (``core/spellings.py``).
 - A response is encrypted, under SECRET_KEY if there are no ENCRYPTION_KEYS.
 - With ENCRYPTION_KEYS, each step of an operation is encrypted on its own, so that a write can append one.
 - A refusal that may be corrected has notes among its headers, and a second record while a correction runs.

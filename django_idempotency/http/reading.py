@@ -49,8 +49,8 @@ from ..transactions.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
-from .senders import read_sender
 from .special_cases.renamed_views import under_former_name
+from .tenancy import read_tenancy
 
 logger = logging.getLogger("django_idempotency")
 
@@ -144,9 +144,9 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
             warn_if_field_is_missed(plan, content.body)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
-        sender = read_sender(request, view_request, policy)
+        tenancy = read_tenancy(request, view_request, policy)
         keyed = KeyedRequest(
-            scope, key, content, age, origin=view_request, equivalents=content.as_unparsed, sender=sender
+            scope, key, content, age, origin=view_request, equivalents=content.as_unparsed, tenancy=tenancy
         )
         if plan.is_webhook:
             from .special_cases.deliveries import as_delivery

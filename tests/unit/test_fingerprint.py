@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.fingerprint import (
-    SCHEME_WITH_SENDER,
+    SCHEME_WITH_TENANCY,
     Content,
     EmptyBody,
     FileDigest,
@@ -77,7 +77,7 @@ def test_the_form_of_a_scheme_never_changes():
     )
     digest = fingerprint(request, FingerprintRules(headers=("X-Tenant",)))
     assert digest == hashlib.sha256(document.encode()).digest()
-    assert SCHEME_WITH_SENDER == 102
+    assert SCHEME_WITH_TENANCY == 102
 
 
 # --- the parts of a request
@@ -141,7 +141,7 @@ def test_content_is_frozen_when_it_is_made():
 
 @pytest.mark.parametrize("fields", [{"url_kwargs": {"pk": 1}}, {"body": b"{}"}, {"body": {"amount": 1}}])
 def test_content_of_an_unknown_kind_is_refused(fields):
-    with pytest.raises(TypeError):
+    with pytest.raises(TypeError, match=r"must be given as text|must be one of the kinds"):
         content(**fields)
 
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 from django.db import connection
 from django.utils import timezone
 
-from django_idempotency.core.fingerprint import SCHEME_WITH_SENDER
+from django_idempotency.core.fingerprint import SCHEME_WITH_TENANCY
 
 DAY = timedelta(hours=20)
 
@@ -37,7 +37,7 @@ class BusyDay:
         """Add the records up to this share of the day, and return the time of the last one."""
         last = int(self.rows * share)
         terms = {"first": self.added + 1, "last": last, "rows": self.rows, "start": self.start, "day": DAY}
-        terms |= {"first_user": 1_000_000, "users": self.rows // 5, "scheme": SCHEME_WITH_SENDER}
+        terms |= {"first_user": 1_000_000, "users": self.rows // 5, "scheme": SCHEME_WITH_TENANCY}
         with connection.cursor() as cursor:
             cursor.execute(_SEALED, terms)
         self.added = last

@@ -11,9 +11,9 @@ from rest_framework.authentication import BaseAuthentication
 
 from django_idempotency.conf import current
 from django_idempotency.core.encryption_keys import EncryptionKey
-from django_idempotency.core.senders import add_sender
+from django_idempotency.core.tenancy import add_tenancy
 from django_idempotency.http import idempotent_view
-from django_idempotency.http.senders import read_sender
+from django_idempotency.http.tenancy import read_tenancy
 from django_idempotency.scopes import by_user
 
 from .site import Handling, assert_replays, problem, rows
@@ -181,10 +181,10 @@ def test_an_unknown_part_cannot_be_ignored(settings):
         current()
 
 
-def test_the_sender_is_part_of_the_stored_format(rf):
+def test_the_tenancy_is_part_of_the_stored_format(rf):
     request = rf.post("/", headers={"Host": "north.example:81", "X-Tenant": "é", "Org-Id": "7"})
     request.tenant = SimpleNamespace(pk=5)
-    keyed = add_sender(b"digest", read_sender(request, request, SimpleNamespace(scope=None)))
+    keyed = add_tenancy(b"digest", read_tenancy(request, request, SimpleNamespace(scope=None)))
     assert keyed == (
         rb'digest[["host", "north.example"], ["tenant", "5"], '
         rb'["tenant_headers", "HTTP_ORG_ID: 7\nHTTP_X_TENANT: \u00e9"], ["credential", ""]]'

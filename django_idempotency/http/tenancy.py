@@ -1,4 +1,4 @@
-"""Read the *sender* of a request: its host, ``request.tenant``, headers such as ``X-Tenant``, and its API key.
+"""Read the *tenancy* of a request: its host, ``request.tenant``, headers such as ``X-Tenant``, and its API key.
 
 A project may choose the tenant by any of these. They are part of the fingerprint, so a user who sends one key to two
 tenants gets a 422, and not the first tenant's response.
@@ -23,7 +23,7 @@ from django.utils.encoding import force_str
 from django.utils.functional import LazyObject
 
 from ..core.policy import ResolvedPolicy
-from ..core.senders import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Sender
+from ..core.tenancy import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Tenancy
 from ..keys import name_in_meta
 from ..scopes import by_credential, by_user, name_lasting_credential
 
@@ -45,7 +45,7 @@ _API_KEY_AUTHORIZATION = re.compile(r"(api[_-]?)?key |(\w+ )?([a-z]+[_-])?(test|
 """As ``Api-Key 123`` and ``Bearer sk_test_123`` begin. Any other text may be an opaque token that expires."""
 
 
-def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy) -> Sender:
+def read_tenancy(request: HttpRequest, view_request: Any, policy: ResolvedPolicy) -> Tenancy:
     """Leave out what may change in a retry, such as a renewed token. The texts are part of the stored format."""
     meta = request.META
     headers = [f"{name}: {meta[name]}" for name in sorted(_TENANT_HEADERS.intersection(meta)) if meta[name]]
