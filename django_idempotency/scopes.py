@@ -1,8 +1,8 @@
-"""Find the principal of a request: the caller who owns its key, as a *name* such as ``auth.user:5``.
+"""Find the principal of a request: the caller who owns its key, as a name such as ``auth.user:5``.
 
-A retry must get the same name, and no two callers may share one. Where that is in doubt, the name is None. A *guest* is
-a visitor who is not logged in, and is named after their session. A *credential* is the API key or the token in
-``request.auth``. The functions that begin with ``by_`` are for the ``scope`` of a policy.
+A retry must get the same name, and no two callers may share one. Where that is in doubt, the name is None. Guests, who
+are not logged in, are named after their sessions. A *credential* is the API key or the token in ``request.auth``. The
+functions that begin with ``by_`` are for the ``scope`` of a policy.
 """
 
 from __future__ import annotations

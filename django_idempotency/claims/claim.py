@@ -3,8 +3,8 @@
 A ``Claim`` gets the key in ``try_claim``, and ``prepare_handler`` makes it the current claim. After the handler (the
 view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception.
 
-A request reports its *arrival*, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports its *end*, such
-as RELEASED. The *silence limit* is the time after which the database ends a transaction that sends no statement.
+A request reports how it arrived, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports how it ended,
+such as RELEASED.
 """
 
 from __future__ import annotations
@@ -149,13 +149,13 @@ class Claim:
     """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
 
     silence_limit: float | None = None
-    """The idle timeout that this claim has set on its transaction, if any."""
+    """If this claim has set it, the time after which the database ends a transaction that sends no statement."""
 
     writes: Writes | None = None
     """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
     corrector: tuple[object, ...] = ()
-    """The tenancy and the address of the request, set by ``claim_key``. A correction of a refusal must repeat them."""
+    """The request's tenancy and address, set by ``claim_key``. A request that corrects this one must repeat them."""
 
     corrected: Record | None = None
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
@@ -218,10 +218,10 @@ class Claim:
         return False
 
     def before_rendering(self) -> None:
-        """Repair a broken transaction, because rendering the response may query the database."""
+        """Repair a broken transaction, because rendering may query the database. AT_MOST_ONCE mode commits instead."""
 
     def release(self) -> bool:
-        """Roll back and release the key. Return ``False`` if this claim does not own it any more."""
+        """Release the key, and roll back if the mode can. Return ``False`` if this claim does not own it any more."""
         raise NotImplementedError
 
     def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
@@ -326,6 +326,8 @@ class Claim:
 
     def abandon(self, error: BaseException | None = None) -> None:
         """Roll back, and release the key unless an operation has begun under it.
+
+        In AT_MOST_ONCE mode, the record usually stays and is interrupted, because the view may have acted.
 
         :param error: the exception that left the view.
         :raises IdempotencyError: send this error instead.

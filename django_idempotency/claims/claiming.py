@@ -1,10 +1,11 @@
 """Claim the key of a request, or return the response that is recorded under it.
 
 The promise depends on the order: the claim comes before the handler, the seal is in the transaction of the effect, and
-the response is sent after the COMMIT.
+the response is sent after the COMMIT. In AT_MOST_ONCE mode, the claim commits before the handler, and the seal follows
+the effect in a transaction of its own.
 
-An ``attempt`` is the ``Claim`` object of a request, which may not own the key yet. A *correction* is a request that
-sends other content under the key of a recorded refusal, such as a 400, and may replace that record.
+An ``attempt`` is the ``Claim`` object of a request, which may not own the key yet. A request with other content may
+replace a recorded refusal, such as a 400: see ``corrections``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Make the stored fingerprint of a request, and tell whether a record belongs to that request.
 
-A fingerprint is a hash of the request's content and of its *tenancy*, such as its host and tenant, under a secret. Each
-record stores its *scheme*, the number of the method that made its fingerprint. Older records have other schemes or
-secrets, so the request is hashed again in their way before it counts as different.
+A fingerprint is a hash of the request's content and of what may choose its tenant, such as its host (``http.tenancy``),
+under a secret. A record's ``fingerprint_scheme`` numbers the method that made its fingerprint. Older records have other
+schemes or secrets, so the request is hashed again in their way before it counts as different.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Let a client correct a refused request, and send it again under the same key.
 
-A 400 usually releases the key. But if the view wrote something before it refused, the *refusal* is recorded, so that a
+A 400 usually releases the key. But if the view wrote something before it refused, its response is recorded, so that a
 retry does not repeat those writes. The client may then fix its input and keep its key. That request is a *correction*.
 
 The refusal must stay if the correction crashes or is released. So the correction claims a second record id, for which
 its own duplicates wait, and replaces the refusal only in the transaction of its seal.
 
-*Notes* are stored among the refusal's headers, and never sent. One has a hash of the *corrector*: the tenancy and the
-address that a correction must have too. The others have the fingerprints of earlier refused requests under the key.
+The refusal is stored with headers that are never sent (``core.headers``). One has a hash of the tenancy and the address
+that a correction must have too. The others have the fingerprints of earlier refused requests under the key.
 """
 
 from __future__ import annotations

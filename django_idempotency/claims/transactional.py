@@ -7,8 +7,8 @@ A claim ends in one of two methods:
   ``note_exception`` before that handler.
 - ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
 
-A *block* is the ``atomic()`` block around the view on one database. It is *broken* if it can only roll back, as after a
-failed query. It has a *fault* if the view has ended it by hand, left an inner block open, or replaced its connection.
+Each database has its own ``atomic()`` block around the view. After a failed query, a block can only roll back. Nor may
+it commit if the view has ended it by hand, left an inner block open, or replaced its connection (``Block.find_fault``).
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ The usual request passes three methods of ``Guard``:
 2. ``dispatch`` calls ``_handle`` in place of the handler. It claims the key, and runs the handler.
 3. ``_finish`` seals the response that ``finalize_response`` has returned, including the project's changes.
 
-A recorded response or a refusal is a *replacement* for the view's response. ``_handle`` then returns a placeholder, to
-which ``finalize_response`` adds its headers, and ``_finish`` puts the replacement into it.
+If a recorded response or an error of this package replaces the view's response, ``_handle`` returns a placeholder.
+``finalize_response`` adds its headers to that, and ``_finish`` fills it with the response to send.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class Guard(ViewReader):
         return response
 
     def _handle(self, method: str, handler: Handler, /, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        """Claim the key and run the handler, or return a placeholder for the replacement."""
+        """Claim the key and run the handler, or return a placeholder for the response that is sent instead."""
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
         if self._replacement is not None:  # An earlier item of a batch was replayed or refused.
@@ -164,7 +164,7 @@ class Guard(ViewReader):
                 self.claim.guards.record_resets()  # The project may still RESET a setting in the transaction.
 
     def _claim_once(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
-        """Claim the key, or set the replacement to its recorded response."""
+        """Claim the key, or keep its recorded response, to send it instead of the view's."""
         if self.is_protecting:  # An earlier item of a batch has claimed the key, or tried to.
             self._batch.require_claim(self.claim)
             return

@@ -1,6 +1,6 @@
 """Find the policy of a handler: the view's policy, overridden by the fields that ``@idempotent`` sets.
 
-``@idempotent`` protects nothing by itself. It leaves a *mark* with its fields on the handler, and the mixin applies
+``@idempotent`` protects nothing by itself. It leaves a ``Mark`` with its fields on the handler, and the mixin applies
 that mark to each request. If the mixin has not, the handler refuses to run.
 """
 

@@ -7,6 +7,9 @@ Code around the view, such as a middleware, does not share the view's transactio
 - It sees no exception after a deadlock or an outage of the database, but a 503 response. If it cleans up after
   exceptions, it must also clean up after a 503.
 - If the process dies just after the commit, it never sees the first response, so its audit log may lack that attempt.
+
+In AT_MOST_ONCE mode, the package has no transaction around the view, except those of ATOMIC_REQUESTS. Where a method
+here rolls back, what the view has committed stays.
 """
 
 from __future__ import annotations
@@ -109,7 +112,7 @@ class FrameworkAdapter(Reader):
     """Translates between a framework and :func:`run_once`, for one request.
 
     Inside ``serve``, the framework calls ``enter`` once it knows the caller, and ``leave`` once it has a response.
-    A *refusal* is an ``IdempotencyError`` that is sent instead of the view's response, such as a 409.
+    If the request is refused, as with a 409, an ``IdempotencyError`` is sent instead of the view's response.
     """
 
     is_protecting = False

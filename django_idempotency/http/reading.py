@@ -1,7 +1,7 @@
 """The first step of a request: read its key, its caller and its content.
 
-The *principal* is the text that names the caller, such as ``auth.user:5``. A *partner* or *client* is a caller without
-a user, who is named by an OAuth application or an API key instead.
+The principal names the caller, such as ``auth.user:5``. A caller without a user is named by an OAuth application or an
+API key instead.
 """
 
 from __future__ import annotations
@@ -175,12 +175,12 @@ def _read_content(policy: ResolvedPolicy, reader: Reader, principal: str | None,
 
 
 def _names_partners(plan: Plan, reader: Reader) -> bool:
-    """Return whether a partner may own a key. If the project's own scope gives them no name, that is on purpose."""
+    """Return whether a caller without a user may own a key. If the project's scope names none, that is on purpose."""
     return plan.policy.scope in (*GENERIC, by_user_or_session) and not reader.has_scope_hook()
 
 
 def _require_client(plan: Plan, reader: Reader) -> str:
-    """Name a partner that has no user."""
+    """Name a caller without a user after its OAuth application or API key."""
     may_be_partner = _names_partners(plan, reader) and not is_authenticated(reader.view_request)
     client = reader.name_client() if may_be_partner else None
     if client is None:

@@ -4,10 +4,10 @@ A response has up to three statuses here. ``final.status_code`` is what the clie
 meant, such as 400 for a page that shows form errors with 200. ``judged_as``, unless it is None, is what the outcome
 rules go by instead of ``status``, such as 503 for a deadlock that an exception handler has turned into a 400.
 
-A middleware's ``process_template_response()`` runs here, inside the transaction, and so before decorators above
-``idempotent_view`` see the response. It does not run for a replay. Its changes are recorded, except in the result of an
-operation and in the browsable API. Code that runs later cannot change the response through its ``data`` or its
-template.
+A middleware's ``process_template_response()`` runs here, before the seal and, except in AT_MOST_ONCE mode, inside the
+transaction. So it runs before decorators above ``idempotent_view`` see the response. It does not run for a replay. Its
+changes are recorded, except in the result of an operation and in the browsable API. Code that runs later cannot change
+the response through its ``data`` or its template.
 """
 
 from __future__ import annotations

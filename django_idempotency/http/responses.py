@@ -1,7 +1,6 @@
 """Turn a response into the value that is recorded, and a recorded value into a response.
 
-Among its headers, a recorded response has *notes*: pseudo-headers such as ``:class``, which say how to rebuild the
-response, and are never sent.
+A recorded response also has pseudo-headers such as ``:class``, which say how to rebuild it, and are never sent.
 
 A replay lacks the attributes that the view has set on its response for a middleware. A replayed page also has the first
 nonce of django-csp, while its header gets a new one, so the browser blocks the page's scripts.

@@ -1,15 +1,15 @@
 """Write and read the columns that hold a project's data: the response, and an operation's parameters and steps.
 
-A response is always encrypted. Parameters and steps, the *progress*, are encrypted only if ENCRYPTION_KEYS is set:
+A response is always encrypted. Parameters and steps (``Progress``) are encrypted only if ENCRYPTION_KEYS is set:
 SECRET_KEY may be replaced without a fallback, and a payment that was charged must still finish. Each value is bound to
 its ``place``, a string with the record's id, so that it cannot be decrypted after being copied to another row.
 
 An encrypted JSON column begins with ``[{"encrypted": base64}``, as no plain one can.
 
-The parameters and each step are a *part* of the progress, and are stored on their own, so that a write can append a
-step. A part is *wrapped* if it is encrypted, or nested too deeply for MariaDB: its JSON is then in a member "encrypted"
-or "text". Beside that member, a step has a plain outline, for SQL queries and for operators. A worker of format 7 fails
-to read a wrapped part, and so refuses the record.
+The parameters and each step are stored on their own, so that a write can append a step. If one of them is encrypted, or
+nested too deeply for MariaDB, its JSON is wrapped in a member "encrypted" or "text". Beside that member, a step has a
+plain outline, for SQL queries and for operators. A worker of format 7 fails to read such a member, and so refuses the
+record.
 
 The outline shows a call's derived key, and whether it was answered or declined. Encryption does not keep somebody who
 can write to the table from deleting a record, or from replacing it with a plain one. Plain progress is encrypted when
@@ -106,7 +106,7 @@ class ProgressColumns:
     """The JSON of the column ``parameters``, and of each item of the column ``steps``.
 
     :param kept: if set, the record has these parameters and so many of these steps already, and one step more. A write
-        may then *append*: it puts the other steps behind the kept ones, so that a repeated write changes nothing.
+        may then put only the other steps behind the kept ones, so that a repeated write changes nothing.
     :param length_before: the characters that the column ``steps`` has before such a write, where it is a text.
     """
 

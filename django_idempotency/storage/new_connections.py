@@ -7,8 +7,8 @@ free or sealed. In any other case they change nothing, and the functions decide.
 A new server process also pays for the first use of each cast and operator. That is why numbers are quoted, and why
 ``state`` is compared as text.
 
-A *message* is several statements that are sent in one round trip. A claim is one: search for a record, insert the claim
-if there is none, and search again. ``Extras`` names what else is sent with it, such as the view's savepoint.
+A claim sends its statements in one message to the server, which takes one round trip: search for a record, insert the
+claim if there is none, and search again. ``Extras`` names what else is sent with it, such as the view's savepoint.
 
 Persistent connections, Django's pool and PgBouncer always use the functions, which are faster once they are compiled.
 """

@@ -1,7 +1,7 @@
 """Let the outbox act just before the COMMIT of a claim, and after the end of its transaction.
 
-A message that a view sends after a write is *deferred*: it waits for the COMMIT. The core may not import the outbox, so
-the outbox registers such messages here.
+A message that a view sends after a write waits for the COMMIT. The core may not import the outbox, so the outbox
+registers such messages here.
 """
 
 from __future__ import annotations

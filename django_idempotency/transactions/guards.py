@@ -1,9 +1,9 @@
 """Keep the transactions of a claim from changing what the project's own code does with its connections.
 
-A view that would run in autocommit without a key runs in a transaction with one. Four things could then go wrong: a
-reconnect would lose its writes, a write that fails would take the others with it, an advisory lock would be released
-before they commit, and a rollback would undo a ``RESET`` of its tenant. ``ConnectionGuards`` installs a guard against
-each, and the claim calls it at each stage.
+A view that would run in autocommit without a key runs in a transaction with one, except in AT_MOST_ONCE mode. Four
+things could then go wrong: a reconnect would lose its writes, a write that fails would take the others with it, an
+advisory lock would be released before they commit, and a rollback would undo a ``RESET`` of its tenant.
+``ConnectionGuards`` installs a guard against each, and the claim calls it at each stage.
 """
 
 from __future__ import annotations

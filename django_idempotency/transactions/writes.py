@@ -4,8 +4,8 @@ The statements are noted as they pass, and read only when somebody asks, because
 nothing, the server is asked for what they cannot show, such as the work of a stored function. On MariaDB, MySQL and
 databases outside the transaction, a write that bypasses Django's cursors stays unseen.
 
-The *handler* is the view itself. What runs after it, such as a middleware that logs the request, is watched too, but
-its writes are only *incidental*: a retry may repeat them. So are writes to *bookkeeping* tables, such as sessions.
+What runs after the view itself, such as a middleware that logs the request, is watched too, but a retry may repeat its
+writes. It may also repeat writes to tables such as those of sessions. Both count as ``Written.INCIDENTAL``.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ class Writes(db.TransparentWrapper):
         self.is_in_handler = True
 
     def leave_handler(self) -> None:
-        """Whatever is written from now on is incidental."""
+        """A retry may repeat whatever is written from now on."""
         if self.is_in_handler:
             self.is_in_handler = False
             for each in self._transactions.values():

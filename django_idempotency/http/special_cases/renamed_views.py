@@ -1,6 +1,6 @@
 """Find the record of a retry whose view has been renamed or moved since its first attempt.
 
-A name has *vanished* if it has recent counts or an unfinished record, and this code has no such view. Usually none has.
+It searches under names that have recent counts or an unfinished record, but no view in this code. Usually none exist.
 A record under such a name is this request's if caller, key and fingerprint, which has method and path, are the same.
 """
 
@@ -89,7 +89,7 @@ _names_by_alias = per_process(dict[str, _Names])
 
 
 def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedRequest:
-    """Return the request in the scope that has its record. While no name has vanished, this sends no query."""
+    """Return the request in the scope that has its record. While each name has its view, this sends no query."""
     if within_test_environment():  # Tests create and drop tables, and another connection would block that.
         return keyed
     alias, known, endpoint = database_for(policy, keyed.scope), _names_by_alias(), endpoint_of(keyed.scope)

@@ -1,8 +1,8 @@
 """Call ``process_template_response`` and ``process_exception`` from inside a view, and keep Django from repeating them.
 
-These *hooks* of the middleware can change the response, so they must run before it is recorded. Only Django's handler
+These methods of the middleware can change the response, so they must run before it is recorded. Only Django's handler
 knows the instances of the middleware, and nothing leads from a request to its handler. So the handler gets a
-``process_view`` that attaches the hooks to each request. New instances would lack what the real ones have noted about
+``process_view`` that attaches the methods to each request. New instances would lack what the real ones have noted about
 the request. A handler without such middleware stays as it is.
 """
 

@@ -2,7 +2,7 @@
 
 Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. So
 ``request._stream`` goes through three stages: the server's stream, an ``_UnreadBody`` in its place, and after the first
-read a file with the whole body, the *kept* body. While ``request._read_started`` is set, Django refuses to read
+read a file with a copy of the whole body. While ``request._read_started`` is set, Django refuses to read
 ``request.body`` from the stream, so rewinding resets that flag.
 
 ``view_request`` is the request that the project's code gets. That of the REST framework may have a stream of its own.
@@ -40,11 +40,11 @@ _FILES = (io.BytesIO, SpooledTemporaryFile, io.BufferedRandom)
 
 
 class _SmallBody(io.BytesIO):
-    """A kept body that is known to be small. Any other BytesIO is what ``request.body`` has left."""
+    """The copy of a body that is known to be small. Any other BytesIO is what ``request.body`` has left."""
 
 
 class _LargeBody(SpooledTemporaryFile[bytes]):
-    """A kept body that may go to disk. It is closed with this object, if nobody closes the request."""
+    """The copy of a body that may go to disk. It is closed with this object, if nobody closes the request."""
 
     def __del__(self) -> None:
         self.close()
@@ -188,7 +188,7 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
 
 
 def _peek_behind_wrapper(kept: Any, read: Callable[[Any], _T]) -> _T:
-    """Call ``read`` with the kept body, and leave the position in it as it is.
+    """Call ``read`` with the copy of the body, and leave the position in it as it is.
 
     A permission may have read it through a wrapper, such as a GzipFile, which cannot be rewound.
     """

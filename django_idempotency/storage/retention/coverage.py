@@ -1,8 +1,8 @@
 """Create partitions ahead, so that each record finds one for its expiry time when it is sealed.
 
-The *reach* is the latest expiry time up to which partitions exist without a gap. ``migrate``, a scheduled task and a
-command extend it. A request that still lacks a partition creates it on the connection that it has, because it could
-wait for ever for a second one from a pool.
+The partitions must reach that time without a gap. ``migrate``, a scheduled task and a command add new ones. A request
+that still lacks a partition creates it on the connection that it has, because it could wait for ever for a second one
+from a pool.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def make_in_emergency(alias: str, retention: timedelta, *, has_caller: bool = Fa
     """
     from .. import inspection  # A worker with partitions made ahead never needs it.
 
-    forget_reach(alias)  # The new reach is not cached either, because a ROLLBACK would remove these partitions.
+    forget_reach(alias)  # The new partitions are not cached either, because a ROLLBACK would remove them.
     why, command = "and this role may not create one", "partitions"
     try:
         if has_caller:
