@@ -231,7 +231,7 @@ def test_a_thread_that_could_not_start_is_started_by_the_next_count(clock, paper
     tally = Tally(paper, clock)
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
-        with pytest.raises(RuntimeError):
+        with pytest.raises(RuntimeError, match="can't start new thread"):
             tally.add("a", "new")
     tally.add("a", "new")
     tally.close()

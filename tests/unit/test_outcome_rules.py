@@ -151,9 +151,9 @@ def test_changing_what_rules_were_made_of_does_not_change_them():
     rules = OutcomeRules(by_status=given)
     given[402] = SEAL
     assert rules.decision(402) is RELEASE
-    with pytest.raises(TypeError):
+    with pytest.raises(TypeError):  # noqa: PT011 - the text is Python's
         rules.by_status[402] = SEAL
-    with pytest.raises(TypeError):
+    with pytest.raises(TypeError):  # noqa: PT011 - the text is Python's
         rules.by_exception[ValueError] = SEAL
 
 

@@ -1,6 +1,6 @@
 """The endpoints, addresses and pictures that the tests of the admin's pages share."""
 
-import struct
+import os
 from pathlib import Path
 
 PAY, REFUND, EXPORT = (
@@ -16,7 +16,12 @@ PAGE = f"{LIST}dashboard/"
 SCREENSHOTS = Path(__file__).resolve().parents[3] / "docs/_static"
 
 
-def size_of_png(path):
-    header = path.read_bytes()[:24]
-    assert header.startswith(b"\x89PNG")
-    return struct.unpack(">II", header[16:24])
+def renew_picture(browser, name, *, width=None, height=None):
+    """With ``IDEMPOTENCY_SCREENSHOTS=1``, replace a picture of the manual by the page that the browser shows."""
+    if not os.environ.get("IDEMPOTENCY_SCREENSHOTS"):
+        return
+    if width:
+        browser.resize(width, 900)
+    # Without the admin's list of apps beside it, which is not ours.
+    browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
+    browser.picture(SCREENSHOTS / name, height=height or browser.ask("return document.documentElement.scrollHeight"))

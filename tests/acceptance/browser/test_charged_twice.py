@@ -1,6 +1,5 @@
 """From a customer's name to what has happened. ``IDEMPOTENCY_SCREENSHOTS=1`` takes the picture of the guide anew."""
 
-import os
 from datetime import timedelta
 from uuid import uuid4
 
@@ -14,7 +13,7 @@ from example_project.payments import services
 from example_project.payments.models import Account
 from tests.support.payments.bank import Bank
 
-from .dashboard_helpers import LIST, SCREENSHOTS, size_of_png
+from .dashboard_helpers import LIST, renew_picture
 
 pytestmark = pytest.mark.django_db
 
@@ -91,13 +90,7 @@ def test_two_payments_with_different_card_tokens_lead_from_one_key_to_the_other(
     assert other.endswith(browser.path)
     assert "5 s later" in browser.one("[aria-labelledby=repeats]").text
     assert browser.one("#verdict").text == "Another request is close in time"
-
-    published = SCREENSHOTS / "charged-twice.png"
-    taken = published if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / published.name
-    browser.resize(1100, 900)
-    browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
-    browser.picture(taken, height=600)
-    assert size_of_png(published) == size_of_png(taken)
+    renew_picture(browser, "charged-twice.png", width=1100, height=600)
 
 
 def test_the_requests_of_a_customer_fit_a_telephone(browser):

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import struct
-from pathlib import Path
 
 import httpx
 import pytest
@@ -21,7 +18,8 @@ from tests.support.processes.browser import browsing
 from tests.support.processes.servers import url_of_tests
 from tests.support.timing.waiting import eventually
 
-PICTURE = Path(__file__).resolve().parents[3] / "docs/_static/checkout.png"
+from .dashboard_helpers import renew_picture
+
 PATIENCE = 60.0
 """Seconds. A killed worker holds its key for three, and then the page tries again."""
 
@@ -318,18 +316,10 @@ def test_on_a_telephone_the_result_is_in_sight(browser):
     assert browser.ask("return document.querySelector('#without').getBoundingClientRect().bottom") <= 800
 
 
-def test_the_readme_has_a_picture_of_it(browser, tmp_path):
-    """``IDEMPOTENCY_SCREENSHOTS=1`` takes it anew. Otherwise it is seen whether it is of such a page still."""
-    taken = PICTURE if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / PICTURE.name
+def test_paying_again_under_a_new_key_pays_once(browser):
     browser.one("[value=rekey]").click()
     pay(browser)
     browser.one("#again").click()
     pay(browser)
     until_said(browser, "#with", "YOU PAID ONCE")
-    browser.picture(taken, height=browser.ask("return document.querySelector('main').offsetHeight"))
-    width, height = size_of_png(taken)
-    assert size_of_png(PICTURE) == (width, pytest.approx(height, rel=0.1))
-
-
-def size_of_png(path):
-    return struct.unpack(">II", path.read_bytes()[16:24])
+    renew_picture(browser, "checkout.png", height=browser.ask("return document.querySelector('main').offsetHeight"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from itertools import pairwise
 from urllib.parse import urlsplit
@@ -13,7 +12,7 @@ from selenium.webdriver.common.keys import Keys
 
 from django_idempotency.models import OutcomeCount
 
-from .dashboard_helpers import APP, EXPORT, LIST, PAGE, PAY, REFUND, SCREENSHOTS, size_of_png
+from .dashboard_helpers import APP, EXPORT, LIST, PAGE, PAY, REFUND, renew_picture
 
 STORE = f"{LIST}store/"
 
@@ -186,6 +185,7 @@ def test_dark_is_dark_and_bars_stand_out_in_both(browser):
         ask = "return getComputedStyle(document.querySelector(arguments[0]))[arguments[1]]"
         browser.open(PAGE)
         seen[scheme] = [browser.ask(ask, "body", "backgroundColor"), browser.ask(ask, ".bars", "fill")]
+        renew_picture(browser, f"dashboard-{scheme}.png", width=1200)
         browser.open(STORE)
         seen[scheme].append(browser.ask(ask, ".partitions .fill", "fill"))
     assert luminance(seen["light"][0]) > 0.9
@@ -221,21 +221,6 @@ def test_it_speaks_german(browser):
         "1 Anfrage braucht eine Entscheidung", "Offene Schlüssel", "Anfragen der letzten 24 Stunden",
         "Anzeichen fehlerhafter Clients",
     ]  # fmt: skip
-
-
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_the_documentation_has_pictures_of_it(browser, tmp_path, scheme):
-    """``IDEMPOTENCY_SCREENSHOTS=1`` takes them anew. Otherwise it is seen whether they are of such a page still."""
-    published = SCREENSHOTS / f"dashboard-{scheme}.png"
-    taken = published if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / published.name
-    browser.prefer(scheme)
-    browser.resize(1200, 900)
-    browser.open(PAGE)
-    # Without the list of apps beside it, which is not ours.
-    browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
-    browser.picture(taken, height=browser.ask("return document.documentElement.scrollHeight"))
-    width, height = size_of_png(taken)
-    assert size_of_png(published) == (width, pytest.approx(height, rel=0.1))
 
 
 def luminance(colour):

@@ -129,7 +129,7 @@ def test_a_function_may_work_for_longer_than_that(committed_on_server, capped):
 
 @once(key="{order}", name="renewal.function", lease=timedelta(minutes=5))
 def fail(order):
-    raise LookupError
+    raise LookupError("no such order")
 
 
 @once(key="{order}")
@@ -150,10 +150,12 @@ def restarting(committed_on_server, monkeypatch):
     monkeypatch.setattr(type(store_for("default")), "release", Mock(side_effect=OperationalError("shutting down")))
 
 
-@pytest.mark.parametrize("work", [fail, fail_in_a_phase])
-def test_a_key_that_could_not_be_released_is_free_soon(restarting, work):
+@pytest.mark.parametrize(
+    ("work", "error", "says"), [(fail, LookupError, "no such order"), (fail_in_a_phase, OutcomeUnknown, None)]
+)
+def test_a_key_that_could_not_be_released_is_free_soon(restarting, work, error, says):
     """Its clients would wait for the rest of the lease."""
-    with pytest.raises((LookupError, OutcomeUnknown)):
+    with pytest.raises(error, match=says):
         work(order=7)
     eventually(lambda: IdempotencyKey.objects.filter(lease_expires_at__lte=timezone.now()).exists(), "the lease ends")
     eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")

@@ -257,119 +257,160 @@ WORKS = {
 
 
 REFUSED_WHEN_MADE = {
-    "mixin behind the view class": lambda: view_class(APIView, IdempotencyMixin, post=handler()),
-    "mixin behind a viewset": lambda: view_class(ViewSet, IdempotencyMixin, create=handler("create")),
-    "mixin behind a model viewset": lambda: view_class(ModelViewSet, IdempotencyMixin),
-    "mixin behind a view of the project": lambda: view_class(view_class(APIView, post=handler()), IdempotencyMixin),
-    "mixin between two views": lambda: view_class(view_class(APIView), IdempotencyMixin, GenericViewSet),
-    "mixin on a plain view": lambda: view_class(IdempotencyMixin, View, post=plain_method),
-    "a policy that is none": lambda: view_class(IdempotencyMixin, APIView, idempotency_policy={"required": True}),
-    "mark on a class": lambda: idempotent(view_class(APIView, post=handler())),
-    "mark on a class with the mixin": lambda: idempotent()(view_class(IdempotencyMixin, APIView, post=handler())),
-    "mark on a plain class": lambda: idempotent(view_class(View, post=plain_method)),
-    "mark on nothing": lambda: idempotent(required=True)("create"),  # type: ignore[type-var]
-    "mark on get": lambda: view_class(IdempotencyMixin, APIView, get=idempotent(handler("get"))),
-    "mark on an action that reads": lambda: view_class(
-        IdempotencyMixin, ViewSet, go=action(detail=False)(idempotent(handler("go")))
-    ),
-    "mark on dispatch": lambda: view_class(IdempotencyMixin, APIView, dispatch=idempotent(handler("dispatch"))),
-    "mark on an async handler": lambda: idempotent(async_method),
-    "mark on a viewset's view": lambda: idempotent(
-        view_class(ViewSet, create=handler("create")).as_view({"post": "create"})
-    ),
-    "mark on a protected view": lambda: idempotent(view_class(IdempotencyMixin, APIView, post=handler()).as_view()),
-    "mark far above api_view": lambda: idempotent(login_required(api_view(["POST"])(lambda request: acts()))),
-    "mark twice on api_view": lambda: idempotent(idempotent(api_view(["POST"])(lambda request: acts()))),
-    "a field that does not exist": lambda: idempotent(max_wiat=1),
-    "idempotent_view on a REST framework class": lambda: idempotent_view(view_class(APIView, post=handler())),
-    "idempotent_view on its view": lambda: idempotent_view(view_class(APIView, post=handler()).as_view()),
-    "idempotent_view on a viewset's view": lambda: idempotent_view(viewset(handler("create"))),
-    "idempotent_view on api_view": lambda: idempotent_view(api_view(["POST"])(lambda request: acts())),
-    "idempotent_view far above api_view": lambda: idempotent_view(
-        no_frames(api_view(["POST"])(lambda request: acts()))
-    ),
-    "idempotent_view on an async REST framework class": lambda: idempotent_view(view_class(APIView, post=async_method)),
-    "idempotent_view over idempotent": lambda: idempotent_view(idempotent(api_view(["POST"])(lambda request: acts()))),
-    "idempotent_view on a class with LoginRequiredMixin": lambda: idempotent_view(
-        view_class(LoginRequiredMixin, View, post=plain_method)
-    ),
-    "idempotent_view on its view, with LoginRequiredMixin": lambda: idempotent_view(
-        view_class(LoginRequiredMixin, View, post=plain_method).as_view()
-    ),
-    "idempotent_view on a class whose dispatch needs a login": lambda: idempotent_view(
-        method_decorator(login_required, name="dispatch")(view_class(View, post=plain_method))
-    ),
-    "idempotent_view on its view, whose dispatch needs a login": lambda: idempotent_view(
-        method_decorator(login_required, name="dispatch")(view_class(View, post=plain_method)).as_view()
-    ),
-    "idempotent_view on a class with a handler that needs a login": lambda: idempotent_view(
-        view_class(View, post=method_decorator(login_required)(plain_method))
-    ),
-    "idempotent_view on a class with a handler for staff": lambda: idempotent_view(
-        view_class(View, post=method_decorator(staff_member_required)(plain_method))
-    ),
-    "idempotent_view above login_required": lambda: idempotent_view(csrf_exempt(login_required(plain_function()))),
-    "idempotent_view above login_required, async": lambda: idempotent_view(csrf_exempt(login_required(async_function))),
-    "idempotent_view above login_required, made async": lambda: idempotent_view(
-        sync_to_async(login_required(plain_function()))
-    ),
-    "idempotent_view on an async class with LoginRequiredMixin": lambda: idempotent_view(
-        async_class(LoginRequiredMixin)
-    ),
-    "idempotent_view on an async class with a handler that needs a login": lambda: idempotent_view(
-        view_class(View, post=method_decorator(login_required)(async_method))
-    ),
-    "idempotent_view on a class whose handler calls one that needs a login": lambda: idempotent_view(
-        view_class(CallsSuper, view_class(View, post=method_decorator(login_required)(plain_method)))
-    ),
-    "idempotent_view on a view for each method, one of which needs a login": lambda: idempotent_view(endpoint="go")(
-        chooses(POST=login_required(plain_function()))
-    ),
-    "idempotent_view on a partial whose argument needs a login": lambda: idempotent_view(endpoint="go")(
-        partial(lambda view, request: view(request), login_required(plain_function()))
-    ),
-    "idempotent_view on a function whose default needs a login": lambda: idempotent_view(endpoint="go")(
-        calls_default(login_required(plain_function()))
-    ),
-    "idempotent_view on a view for each method, one of a REST framework class": lambda: idempotent_view(endpoint="go")(
-        chooses(POST=view_class(APIView, post=handler()))
-    ),
-    "idempotent_view on a class with a static handler that needs a login": lambda: idempotent_view(
-        view_class(View, post=staticmethod(login_required(plain_function())))
-    ),
-    "idempotent_view on an object that needs a login": lambda: idempotent_view(endpoint="go")(
-        view_class(__call__=method_decorator(login_required)(plain_method))()
-    ),
-    "idempotent_view above a middleware that needs a login": lambda: idempotent_view(
-        decorator_from_middleware(LoginRequiredMiddleware)(plain_function())
-    ),
-    "idempotent_view on an operation of Django Ninja": lambda: idempotent_view(endpoint="pay")(Operation().run),
-    "mixin, a handler that needs a login": lambda: view_class(
-        IdempotencyMixin, APIView, post=method_decorator(login_required)(handler())
-    ).as_view(),
-    "above api_view, a partial around a function that needs a login": lambda: idempotent(
-        api_view(["POST"])(by_partial(login_required(plain_function())))
-    ),
-    "mixin, a handler for staff": lambda: view_class(
-        IdempotencyMixin, APIView, post=method_decorator([no_frames, staff_member_required])(handler())
-    ).as_view(),
-    "mixin, what a handler calls needs a login": lambda: view_class(
-        IdempotencyMixin, CreateAPIView, create=method_decorator(login_required)(handler("create"))
-    ).as_view(),
-    "mixin, a handler that calls one that needs a login": lambda: view_class(
-        IdempotencyMixin, CallsSuper, view_class(APIView, post=method_decorator(login_required)(handler()))
-    ).as_view(),
-    "idempotent_view twice": lambda: idempotent_view(idempotent_view(plain_function())),
-    "idempotent_view twice on an async function": lambda: idempotent_view(idempotent_view(async_function)),
-    "idempotent_view on a subclass of a decorated class": lambda: idempotent_view(
-        view_class(idempotent_view(view_class(View)), post=plain_method)
-    ),
-    "idempotent_view on the view of a decorated class": lambda: idempotent_view(
-        idempotent_view(view_class(View, post=plain_method)).as_view()
-    ),
-    "idempotent_view on a name": lambda: idempotent_view()("shop.views.pay"),  # type: ignore[type-var]
-    "idempotent_view, a field that does not exist": lambda: idempotent_view(scop=len),
-}  # fmt: skip
+    "IdempotencyMixin must come before": {
+        "mixin behind the view class": lambda: view_class(APIView, IdempotencyMixin, post=handler()),
+        "mixin behind a viewset": lambda: view_class(ViewSet, IdempotencyMixin, create=handler("create")),
+        "mixin behind a model viewset": lambda: view_class(ModelViewSet, IdempotencyMixin),
+        "mixin behind a view of the project": lambda: view_class(view_class(APIView, post=handler()), IdempotencyMixin),
+        "mixin between two views": lambda: view_class(view_class(APIView), IdempotencyMixin, GenericViewSet),
+    },
+    "is not a REST framework view": {
+        "mixin on a plain view": lambda: view_class(IdempotencyMixin, View, post=plain_method),
+    },
+    "must be an IdempotencyPolicy": {
+        "a policy that is none": lambda: view_class(IdempotencyMixin, APIView, idempotency_policy={"required": True}),
+    },
+    "is for handlers, not for the class": {
+        "mark on a class": lambda: idempotent(view_class(APIView, post=handler())),
+        "mark on a class with the mixin": lambda: idempotent()(view_class(IdempotencyMixin, APIView, post=handler())),
+        "mark on a plain class": lambda: idempotent(view_class(View, post=plain_method)),
+    },
+    "is not callable": {
+        "mark on nothing": lambda: idempotent(required=True)("create"),
+        "idempotent_view on a name": lambda: idempotent_view()("shop.views.pay"),
+    },
+    "a key has no effect there": {
+        "mark on get": lambda: view_class(IdempotencyMixin, APIView, get=idempotent(handler("get"))),
+        "mark on an action that reads": lambda: view_class(
+            IdempotencyMixin, ViewSet, go=action(detail=False)(idempotent(handler("go")))
+        ),
+        "mark on dispatch": lambda: view_class(IdempotencyMixin, APIView, dispatch=idempotent(handler("dispatch"))),
+    },
+    "Asynchronous REST framework views cannot be protected": {
+        "mark on an async handler": lambda: idempotent(async_method),
+        "idempotent_view on an async REST framework class": lambda: idempotent_view(
+            view_class(APIView, post=async_method)
+        ),
+    },
+    "is a viewset": {
+        "mark on a viewset's view": lambda: idempotent(
+            view_class(ViewSet, create=handler("create")).as_view({"post": "create"})
+        ),
+    },
+    "has IdempotencyMixin: set its idempotency_policy": {
+        "mark on a protected view": lambda: idempotent(view_class(IdempotencyMixin, APIView, post=handler()).as_view()),
+        "mark twice on api_view": lambda: idempotent(idempotent(api_view(["POST"])(lambda request: acts()))),
+    },
+    "goes directly above @api_view": {
+        "mark far above api_view": lambda: idempotent(login_required(api_view(["POST"])(lambda request: acts()))),
+    },
+    "has no field": {
+        "a field that does not exist": lambda: idempotent(max_wiat=1),
+        "idempotent_view, a field that does not exist": lambda: idempotent_view(scop=len),
+    },
+    "This is a REST framework view": {
+        "idempotent_view on a REST framework class": lambda: idempotent_view(view_class(APIView, post=handler())),
+        "idempotent_view on its view": lambda: idempotent_view(view_class(APIView, post=handler()).as_view()),
+        "idempotent_view on a viewset's view": lambda: idempotent_view(viewset(handler("create"))),
+        "idempotent_view on api_view": lambda: idempotent_view(api_view(["POST"])(lambda request: acts())),
+        "idempotent_view far above api_view": lambda: idempotent_view(
+            no_frames(api_view(["POST"])(lambda request: acts()))
+        ),
+        "idempotent_view over idempotent": lambda: idempotent_view(
+            idempotent(api_view(["POST"])(lambda request: acts()))
+        ),
+        "idempotent_view on a view for each method, one of a REST framework class": lambda: idempotent_view(
+            endpoint="go"
+        )(chooses(POST=view_class(APIView, post=handler()))),
+    },
+    "checks access inside idempotent_view": {
+        "idempotent_view on a class with LoginRequiredMixin": lambda: idempotent_view(
+            view_class(LoginRequiredMixin, View, post=plain_method)
+        ),
+        "idempotent_view on its view, with LoginRequiredMixin": lambda: idempotent_view(
+            view_class(LoginRequiredMixin, View, post=plain_method).as_view()
+        ),
+        "idempotent_view on a class whose dispatch needs a login": lambda: idempotent_view(
+            method_decorator(login_required, name="dispatch")(view_class(View, post=plain_method))
+        ),
+        "idempotent_view on its view, whose dispatch needs a login": lambda: idempotent_view(
+            method_decorator(login_required, name="dispatch")(view_class(View, post=plain_method)).as_view()
+        ),
+        "idempotent_view on a class with a handler that needs a login": lambda: idempotent_view(
+            view_class(View, post=method_decorator(login_required)(plain_method))
+        ),
+        "idempotent_view on a class with a handler for staff": lambda: idempotent_view(
+            view_class(View, post=method_decorator(staff_member_required)(plain_method))
+        ),
+        "idempotent_view above login_required": lambda: idempotent_view(csrf_exempt(login_required(plain_function()))),
+        "idempotent_view above login_required, async": lambda: idempotent_view(
+            csrf_exempt(login_required(async_function))
+        ),
+        "idempotent_view above login_required, made async": lambda: idempotent_view(
+            sync_to_async(login_required(plain_function()))
+        ),
+        "idempotent_view on an async class with LoginRequiredMixin": lambda: idempotent_view(
+            async_class(LoginRequiredMixin)
+        ),
+        "idempotent_view on an async class with a handler that needs a login": lambda: idempotent_view(
+            view_class(View, post=method_decorator(login_required)(async_method))
+        ),
+        "idempotent_view on a class whose handler calls one that needs a login": lambda: idempotent_view(
+            view_class(CallsSuper, view_class(View, post=method_decorator(login_required)(plain_method)))
+        ),
+        "idempotent_view on a view for each method, one of which needs a login": lambda: idempotent_view(endpoint="go")(
+            chooses(POST=login_required(plain_function()))
+        ),
+        "idempotent_view on a partial whose argument needs a login": lambda: idempotent_view(endpoint="go")(
+            partial(lambda view, request: view(request), login_required(plain_function()))
+        ),
+        "idempotent_view on a function whose default needs a login": lambda: idempotent_view(endpoint="go")(
+            calls_default(login_required(plain_function()))
+        ),
+        "idempotent_view on a class with a static handler that needs a login": lambda: idempotent_view(
+            view_class(View, post=staticmethod(login_required(plain_function())))
+        ),
+        "idempotent_view on an object that needs a login": lambda: idempotent_view(endpoint="go")(
+            view_class(__call__=method_decorator(login_required)(plain_method))()
+        ),
+        "idempotent_view above a middleware that needs a login": lambda: idempotent_view(
+            decorator_from_middleware(LoginRequiredMiddleware)(plain_function())
+        ),
+    },
+    "This is an operation of Django Ninja": {
+        "idempotent_view on an operation of Django Ninja": lambda: idempotent_view(endpoint="pay")(Operation().run),
+    },
+    "so a replay would skip it. Use permission_classes": {
+        "mixin, a handler that needs a login": lambda: view_class(
+            IdempotencyMixin, APIView, post=method_decorator(login_required)(handler())
+        ).as_view(),
+        "above api_view, a partial around a function that needs a login": lambda: idempotent(
+            api_view(["POST"])(by_partial(login_required(plain_function())))
+        ),
+        "mixin, a handler for staff": lambda: view_class(
+            IdempotencyMixin, APIView, post=method_decorator([no_frames, staff_member_required])(handler())
+        ).as_view(),
+        "mixin, what a handler calls needs a login": lambda: view_class(
+            IdempotencyMixin, CreateAPIView, create=method_decorator(login_required)(handler("create"))
+        ).as_view(),
+        "mixin, a handler that calls one that needs a login": lambda: view_class(
+            IdempotencyMixin, CallsSuper, view_class(APIView, post=method_decorator(login_required)(handler()))
+        ).as_view(),
+    },
+    "has idempotent_view already": {
+        "idempotent_view twice": lambda: idempotent_view(idempotent_view(plain_function())),
+        "idempotent_view twice on an async function": lambda: idempotent_view(idempotent_view(async_function)),
+        "idempotent_view on a subclass of a decorated class": lambda: idempotent_view(
+            view_class(idempotent_view(view_class(View)), post=plain_method)
+        ),
+    },
+    "has idempotent_view already|Another view is named": {
+        "idempotent_view on the view of a decorated class": lambda: idempotent_view(
+            idempotent_view(view_class(View, post=plain_method)).as_view()
+        ),
+    },
+}
+"""The mistakes, under the words with which each is refused."""
 
 REFUSED_BEFORE_THE_BODY = {
     "mark without the mixin": lambda: view_class(APIView, post=idempotent(handler())).as_view(),
@@ -424,9 +465,10 @@ def test_works(committed, site, case, in_atomic_requests):
 
 
 def test_refused_when_made(subtests):
-    for name, attach in REFUSED_WHEN_MADE.items():
-        with subtests.test(name), pytest.raises((TypeError, ValueError)):
-            attach()
+    for says, mistakes in REFUSED_WHEN_MADE.items():
+        for name, attach in mistakes.items():
+            with subtests.test(name), pytest.raises((TypeError, ValueError), match=says):
+                attach()
 
 
 def test_refused_before_the_body(committed, site, case):

@@ -195,9 +195,9 @@ def test_the_database_of_the_keys_commits_last(site, in_atomic_requests, other, 
 
 def test_an_error_of_the_view_is_its_own_though_a_block_is_open(site, in_atomic_requests):
     in_atomic_requests()
-    site.add(function(Handling(raises(LookupError)), {}))
+    site.add(function(Handling(raises(lambda: LookupError("no such order"))), {}))
     site.client("ann").raise_request_exception = True
-    with pytest.raises(LookupError):
+    with pytest.raises(LookupError, match="no such order"):
         site.send()
     assert rows() == 0
 

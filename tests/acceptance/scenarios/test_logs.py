@@ -110,7 +110,7 @@ def test_requests_that_no_key_is_looked_at_for_are_silent(site, lines):
 
 
 def fails(*_):
-    raise LookupError
+    raise LookupError("a mistake in the policy")
 
 
 FAILURES = {"using": {"using": fails}, "outcomes": {"outcomes": OutcomeRules(decide=fails)}, "scope": {"scope": fails}}
@@ -122,7 +122,7 @@ def test_reports_of_errors_that_show_local_variables_show_no_body(site, case, wa
     for name, terms in FAILURES.items():
         with case(name):
             site.add(way(Handling(answers()), terms))
-            with pytest.raises(LookupError) as raised:
+            with pytest.raises(LookupError, match="a mistake in the policy") as raised:
                 site.send(KEY, BODY)
             ours = [entry for entry in raised.traceback if "django_idempotency" in str(entry.path)]
             assert ours

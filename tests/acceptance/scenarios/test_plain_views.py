@@ -290,9 +290,9 @@ def test_the_report_of_an_asynchronous_view_shows_no_context_variable():
 
     async def view():
         api_key.set("the secret".upper())
-        raise LookupError
+        raise LookupError("no such order")
 
-    with pytest.raises(LookupError) as raised:
+    with pytest.raises(LookupError, match="no such order") as raised:
         asyncio.run(to_async(to_sync(view))())
     assert "THE SECRET" not in repr([entry.locals for entry in raised.traceback[1:]])
 

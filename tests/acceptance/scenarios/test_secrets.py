@@ -144,7 +144,7 @@ def test_the_report_of_an_operation_whose_codec_fails_does_not_show_its_result()
     def tell(op, order):
         return op.finish(lambda: SECRET.format(order))
 
-    with pytest.raises(LookupError) as raised:
+    with pytest.raises(LookupError, match="no key") as raised:
         tell(order=7)
     shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
     assert SECRET.format(7) not in shown
@@ -205,8 +205,8 @@ def test_the_report_of_a_seal_that_fails_does_not_show_the_response(store, metho
     with transaction.atomic():
         Transfer.objects.exists()  # begins the transaction
         with (
-            patch.object(connection.connection.cursor_factory, "execute", side_effect=error),
-            pytest.raises(error) as raised,
+            patch.object(connection.connection.cursor_factory, "execute", side_effect=error("cut off")),
+            pytest.raises(error, match="cut off") as raised,
         ):
             getattr(store("default"), method)(uuid4(), uuid4(), response, **terms)
     shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()

@@ -26,7 +26,7 @@ def test_check_and_status_name_a_publication_that_gets_new_partitions(db, tables
     execute(f"CREATE PUBLICATION shop FOR {tables}")
     assert "W084" in ids(check_databases(["default"]))
     out = StringIO()
-    with pytest.raises(CommandError):
+    with pytest.raises(CommandError, match="Needs attention"):
         call_command("idempotency", "status", stdout=out)
     assert "W084 The publication 'shop'" in out.getvalue()
 

@@ -68,7 +68,7 @@ def test_a_sweep_that_is_out_of_time_says_how_many_keys_remain(outside, monkeypa
 
 def test_a_sweep_with_only_keys_in_review_names_the_way_out(outside):
     held(takes_no_keys), held(takes_no_keys)
-    with pytest.raises(CommandError):
+    with pytest.raises(CommandError, match="Needs review"):
         sweep()
     (line,) = sweep()
     assert line.startswith("default: 2 keys needing review")

@@ -61,11 +61,11 @@ def test_an_asynchronous_call_can_decline():
 def test_an_error_rolls_back_what_a_coroutine_wrote(as_phase):
     async def fail(order=None):
         await write("a")
-        raise KeyError
+        raise KeyError("no such order")
 
     protect = once(key="{order}", name=str(uuid4()))
     pay = by_order(lambda op, order: op.phase("reserve", fail)) if as_phase else protect(fail)
-    with pytest.raises(KeyError):
+    with pytest.raises(KeyError, match="no such order"):
         async_to_sync(acall)(pay, 7)
     assert written() == states() == []
 

@@ -130,7 +130,7 @@ def test_a_task_of_an_except_block_waits_and_is_sent_once_whatever_the_outcome(
 
 @MODES
 def test_a_task_of_an_except_block_survives_the_exception(shop, mode):
-    with pytest.raises(LookupError):
+    with pytest.raises(LookupError, match="missing"):
         sent_in_view(shop, lambda: (shop.notify.delay("dropped"), alert(shop, raises=True)), mode=mode)
     assert (shop.sent, Group.objects.count()) == (["alert"], 0)
 
@@ -195,12 +195,12 @@ def test_a_middleware_sends_one_alert_of_a_crash(shop, settings, client, monkeyp
     @idempotent_view(scope=lambda request: "ann", endpoint="shop.crash")
     def crash(request):
         shop.write()
-        raise LookupError
+        raise LookupError("no such order")
 
     monkeypatch.setattr(CrashAlert, "shop", shop)
     settings.MIDDLEWARE = [f"{__name__}.CrashAlert"]
     settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("", crash)]})
-    with pytest.raises(LookupError):
+    with pytest.raises(LookupError, match="no such order"):
         client.post("/", headers={"Idempotency-Key": "k"})
     assert (shop.sent, [*Group.objects.values_list("name", flat=True)]) == (["alert"], ["crash"])
 
@@ -225,7 +225,7 @@ def test_a_task_of_an_except_block_survives_the_rollback_of_the_caller_of_a_func
         shop.write()
         alert(shop, raises=True)
 
-    with pytest.raises(LookupError), transaction.atomic():
+    with pytest.raises(LookupError, match="missing"), transaction.atomic():
         work()
     assert shop.sent == ["alert"]
 
@@ -235,12 +235,12 @@ def test_an_except_block_around_a_whole_function_does_not_save_its_task(shop):
     def compensate():
         shop.write()
         shop.notify.delay("dropped")
-        raise OSError
+        raise OSError("disk full")
 
     try:
         {}["missing"]
     except LookupError:
-        with pytest.raises(OSError):  # noqa: PT011
+        with pytest.raises(OSError, match="disk full"):
             compensate()
     assert shop.sent == []
 

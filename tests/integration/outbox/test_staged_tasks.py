@@ -180,7 +180,7 @@ def test_a_task_that_cannot_be_sent_is_kept_and_shown_and_blocks_no_other(admin_
     StagedTask.objects.filter(pk=lost).update(name="<gone>", staged_at=timezone.now() - timedelta(hours=1))
     said = StringIO()
     call_command("idempotency", "sweep", stdout=said)
-    with pytest.raises(CommandError):
+    with pytest.raises(CommandError, match="Needs attention"):
         call_command("idempotency", "status", stdout=said)
     for text in ("1 task sent", "1 task kept", "1, 1 failed", "W073"):
         assert text in said.getvalue()

@@ -294,8 +294,9 @@ class TestDelivery:
 
     def test_the_base_class_of_a_project_limits_the_retries(self, worker):
         base = type("Base", (IdempotentTask, type("Impatient", (DjangoTask,), {"max_retries": 0})), {})
-        worker.declare(raising(LookupError()), "impatient", base=base, autoretry_for=(LookupError,)).delay(7)
-        with pytest.raises(LookupError):
+        fail = raising(LookupError("no such order"))
+        worker.declare(fail, "impatient", base=base, autoretry_for=(LookupError,)).delay(7)
+        with pytest.raises(LookupError, match="no such order"):
             worker.work()
 
     def test_a_retry_is_not_rolled_back_if_a_subclass_sends_on_commit(self, worker, committed_on_server):

@@ -41,11 +41,11 @@ def test_a_mistake_in_a_call_raises_in_the_test(send, error):
 
 
 def test_an_operation_under_once_is_recovered_at_once_and_raises_the_error_of_its_resolver():
-    resolver = Mock(side_effect=[KeyError, Happened({"id": 7})])
+    resolver = Mock(side_effect=[KeyError("no such charge"), Happened({"id": 7})])
     pay = once(key=lambda: "job", name="tests.kit")(declare(Mock(side_effect=TimeoutError), resolver=resolver))
     with pytest.raises(TimeoutError):
         run_operation(pay)
-    with pytest.raises(KeyError):
+    with pytest.raises(KeyError, match="no such charge"):
         recover_operations()
     assert [answer.data for answer in recover_operations()] == [7]
     assert run_operation(pay).replayed

@@ -33,7 +33,8 @@ def test_djstripe_fulfils_a_delayed_payment_once(shop):
 
 def test_djstripe_fulfils_on_redelivery_after_the_receiver_has_failed(shop):
     shop.stripe.complete(shop.start())
-    with patch.object(Shipment, "save", side_effect=RuntimeError), pytest.raises(RuntimeError):
+    failure = RuntimeError("disk full")
+    with patch.object(Shipment, "save", side_effect=failure), pytest.raises(RuntimeError, match="disk full"):
         shop.deliver(shop.stripe.events)
     shop.deliver()
     assert Shipment.objects.count() == 1

@@ -1,7 +1,7 @@
 """What the package assumes about the transactions of Django and psycopg, and about asgiref.
 
 The savepoints and the early BEGIN are in integration/claims/test_savepoints.py,
-and cursors in scenarios/test_leftovers.py.
+and cursors in scenarios/test_unread_generators.py.
 """
 
 import asyncio
@@ -78,7 +78,7 @@ def test_the_database_that_has_raised_an_error_is_found(connection):
 
 def test_the_refusal_of_a_nested_durable_block_is_recognised(connection):
     durable = transaction.atomic(using=connection.alias, durable=True)
-    with transaction.atomic(using=connection.alias), pytest.raises(RuntimeError) as raised, durable:
+    with transaction.atomic(using=connection.alias), pytest.raises(RuntimeError) as raised, durable:  # noqa: PT011
         pass
     assert db.is_nested_durable_error(raised.value)
     assert not db.is_nested_durable_error(RuntimeError("another"))
@@ -137,9 +137,9 @@ def test_a_generator_that_only_a_traceback_keeps_is_closed():
 
     def fail():
         unread = lines()
-        raise LookupError(next(unread))
+        raise LookupError(f"stopped at {next(unread)}")
 
-    with pytest.raises(LookupError) as caught:
+    with pytest.raises(LookupError, match="stopped at") as caught:
         fail()
     assert not closed
     close_generators(caught.value, None, lambda: not closed)

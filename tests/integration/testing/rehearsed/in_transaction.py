@@ -9,5 +9,5 @@ class UnderATransaction(TestCase):
     def test_each_request_with_a_key_fails(self):
         self.client.force_login(User.objects.create(username="customer"))
         for url in ("/create", "/decline", "/kept_pin"):
-            with pytest.raises(ImproperlyConfigured):
+            with pytest.raises(ImproperlyConfigured, match="is open around"):
                 self.client.post(url)

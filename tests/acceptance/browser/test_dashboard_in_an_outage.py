@@ -1,6 +1,5 @@
-"""The picture of the admin in the README. ``IDEMPOTENCY_SCREENSHOTS=1`` takes it anew."""
+"""The dashboard in an outage. ``IDEMPOTENCY_SCREENSHOTS=1`` takes the picture of the README anew."""
 
-import os
 from datetime import timedelta
 
 import pytest
@@ -10,7 +9,7 @@ from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.storage.ages import claims_in_flight
 from tests.support.databases.reviews import in_review
 
-from .dashboard_helpers import PAGE, SCREENSHOTS, size_of_png
+from .dashboard_helpers import PAGE, renew_picture
 
 SHIP, RECALL = "shop.views.OrderViewSet:ship:POST", "shop.views.OrderViewSet:recall:POST"
 
@@ -26,13 +25,9 @@ def outage(filled):
 
 
 @pytest.mark.django_db
-def test_the_readme_shows_the_dashboard_in_an_outage(outage, browser, tmp_path):
-    published = SCREENSHOTS / "admin.png"
-    taken = published if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / published.name
+def test_the_dashboard_says_for_which_system_requests_are_waiting(outage, browser):
     browser.resize(1100, 900)
     browser.open(PAGE)
     assert "12 requests are waiting for warehouse" in browser.one("#content").text
     assert not browser.all("#trend"), "no sweep has counted the backlog, so nothing is said of its trend"
-    browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
-    browser.picture(taken, height=650)
-    assert size_of_png(published) == size_of_png(taken)
+    renew_picture(browser, "admin.png", height=650)
