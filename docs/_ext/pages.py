@@ -14,7 +14,12 @@ _DIAGRAM = re.compile(r"^!\[(?P<alt>[^\]]+)\]\((?:\.\./)?_diagrams/(?P<name>\w+\
 _BOX = re.compile(r"^> \[!(?P<kind>WARNING|NOTE)\]\n(?P<lines>(?:>.*\n)+)", re.MULTILINE)
 _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
-FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
+FROM_THE_ROOT = {
+    "changelog": "CHANGELOG.md",
+    "upgrading": "UPGRADING.md",
+    "contributing": "CONTRIBUTING.md",
+    "security": "SECURITY.md",
+}
 
 SIDEBAR = {
     "Start here": ["tutorial/index", "how-to/views", "how-to/clients", "how-to/testing", "how-to/production"],
@@ -64,6 +69,7 @@ SIDEBAR = {
         "explanation/limits",
         "benchmark",
         "changelog",
+        "upgrading",
         "security",
         "explanation/architecture",
         "contributing",
