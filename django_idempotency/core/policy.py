@@ -102,9 +102,9 @@ class IdempotencyPolicy:
         request is still refused, because a retry would call the other system again.
     :param require_uuid: refuse a key that is not a UUID (400 malformed-key). The setting REQUIRE_UUID skips webhooks
         and views with their own ``key``. To require a UUID there, set this field.
-    :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
+    :param duplicates_wait: outside ATOMIC mode, let a duplicate wait for the response of the first request,
         instead of getting 409 at once. The duplicate waits up to five seconds, or up to the ``max_wait`` that its view
-        sets. By default, duplicates wait only in a view whose ``key`` is ``from_form``.
+        sets. By default, duplicates wait only in AT_MOST_ONCE mode, and in a view whose ``key`` is ``from_form``.
     :param rollback_on_exception: roll back the view's writes whenever it raises under a key, also if the exception
         becomes a 4xx. By default, they stay as they would without a key.
     """
