@@ -5,9 +5,7 @@ claim since, or a lease is live, the decision is refused. ``note`` is the caller
 and why. It runs in the transaction of the decision.
 
 If a person records the answer of a function under ``@once``, its next call returns that body, or raises ``Declined``
-for a status of 400 or more. A view that has its own ``body_codec`` and runs no operation cannot replay a recorded
-answer, which is stored without that codec. Its claim is to be released instead, once the request is known to have had
-no effect.
+for a status of 400 or more.
 """
 
 from __future__ import annotations
