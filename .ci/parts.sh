@@ -1,10 +1,20 @@
 # Each function `part_NAME` is a part of .ci/run, and a job on GitHub. It runs in a subshell of its own.
 # Tests on a server wait for locks and for other processes, so three processes (-n3) share two cores.
 
+# The parts that repeat `thorough` on another database or version. Without --all, they run only what that can change,
+# and the upgrade cases run once for each database: on PostgreSQL, in `thorough`.
+if $everything; then
+    REPEATED=(-q --tier=wide)
+    UPGRADES_AGAIN=()
+else
+    REPEATED=(-q --tier=wide --narrow)
+    UPGRADES_AGAIN=(--ignore=tests/releases/upgrade)
+fi
+
 # For the parts that differ from `thorough` mainly in their database. The unit tests and the pickles need none, and the
 # rehearsed project has its own.
 DATABASE_TESTS=(
-    -q --tier=wide --ignore=tests/unit
+    "${REPEATED[@]}" --ignore=tests/unit
     --ignore=tests/releases/upgrade/test_pickles.py --ignore=tests/integration/testing/test_rehearsal.py
 )
 
@@ -38,6 +48,7 @@ part_other_packages() {
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
+# The same with and without --all, so that each run has the tests that tests.programs.protections relies on.
 part_thorough() {
     install_project
     install_python 3.14
@@ -50,7 +61,7 @@ part_thorough() {
     IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" --tier=thorough --cov
 }
 
-# Claims and seals with plain statements, on Django 6.0. The other parts on PostgreSQL use the SQL functions.
+# Claims and seals with plain statements, on Django 6.0. `thorough` and `oldest` use the SQL functions.
 # The workers of the upgrade tests choose their path by themselves, so they would only repeat `thorough`.
 part_plain() {
     install_project
@@ -87,6 +98,6 @@ part_mysql() {
 part_oldest() {
     install_project
     install_python 3.10
-    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 "$(durations)" --tier=wide \
+    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -n3 "$(durations)" "${REPEATED[@]}" "${UPGRADES_AGAIN[@]}" \
         -k "not (from_format_4 or from_format_5 or from_format_6 or from_format_7)"
 }

@@ -26,7 +26,7 @@ from django.utils import translation
 from example_project.demo.postgres import ON_SQLITE
 from tests.support.databases import claim_paths
 from tests.support.databases.vendors import DATABASE
-from tests.support.repository.tiers import TIERS
+from tests.support.repository.tiers import DATABASE_FOLDERS, TIERS
 
 pytest_plugins = [
     "tests.fixtures.callers",
@@ -56,6 +56,9 @@ MOST_WORKERS = 4
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--tier", choices=TIERS, help="how much to test: quick by default, wide for the paths that you name"
+    )
+    parser.addoption(
+        "--narrow", action="store_true", help="beyond the tier quick, test only what a database or a version can change"
     )
 
 
@@ -131,12 +134,20 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         item
         for item in items
         if any(item.get_closest_marker(tier) for tier in later_tiers(config))
+        or (config.getoption("narrow") and not is_in_narrow_run(item))
         # The others skip what does not fit their database. These would be skipped everywhere but in CI.
         or (item.get_closest_marker("mariadb") and connection.vendor != "mysql")
     ]
     if left_out:
         config.hook.pytest_deselected(items=left_out)
-        items[:] = [item for item in items if item not in set(left_out)]
+        unwanted = set(left_out)
+        items[:] = [item for item in items if item not in unwanted]
+
+
+def is_in_narrow_run(item: pytest.Item) -> bool:
+    is_quick = not any(item.get_closest_marker(tier) for tier in TIERS[1:])
+    is_in_folder = any(item.path.is_relative_to(item.config.rootpath / folder) for folder in DATABASE_FOLDERS)
+    return is_quick or is_in_folder or item.get_closest_marker("mariadb") is not None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -217,8 +228,8 @@ def own_warnings() -> None:
 
 @pytest.fixture(autouse=True)
 def claim_path(request: pytest.FixtureRequest) -> Iterator[str]:
-    """The path of the run, unless the test chooses its own with ``claim_paths.on()``."""
-    path = getattr(request, "param", None) or claim_paths.path_of_run()
+    """The path that follows from the run and the folder, unless the test chooses with ``claim_paths.on()``."""
+    path = getattr(request, "param", None) or claim_paths.path_of_test(request.path, request.config.option.tier)
     with claim_paths.taking(path):
         yield path
 

@@ -4,6 +4,10 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two run `.ci/run --all`.
+  schedule:
+    - cron: "43 3 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -58,8 +62,9 @@ jobs:
       # The checkout belongs to the user of the runner, and the container runs as root.
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/fetch-conformance /tmp/conformance
-      - run: .ci/run ${{ matrix.part }}
+      - run: .ci/run $ALL ${{ matrix.part }}
         env:
+          ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
           CONFORMANCE_DATA: /tmp/conformance
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v4

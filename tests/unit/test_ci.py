@@ -1,4 +1,4 @@
-"""How ``.ci/run`` reports on its parts. The script is the real one, and the parts are small ones."""
+"""How ``.ci/run`` reports on its parts, which are small ones here, and which tests its real parts choose."""
 
 import re
 import shutil
@@ -7,7 +7,10 @@ import sys
 
 import pytest
 
+from tests.programs.protections import EXPECTED_IN, PROTECTIONS
+from tests.support.databases import claim_paths
 from tests.support.repository.releases import ROOT
+from tests.support.repository.tiers import DATABASE_FOLDERS
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(sys.platform != "linux", reason="needs the Bash of Linux")]
 
@@ -70,6 +73,51 @@ def test_an_unknown_part_is_refused_before_any_part_runs(run):
     finished = run("first", "fourth")
     assert (finished.returncode, finished.stdout) == (2, "")
     assert "Choose from: first second third" in finished.stderr
+
+
+@pytest.mark.parametrize(("options", "everything"), [([], "false"), (["--all"], "true")])
+def test_a_part_learns_whether_to_run_everything(run, options, everything):
+    finished = run(*options, "second", second=f"test $everything = {everything}")
+    assert read_results(finished) == {"second": "passed"}
+
+
+def read_options(scripts, part, *, everything):
+    """Return what a real part passes to tox. Nothing is installed or started."""
+    helpers = re.findall(r"^(\w+)\(\)", (scripts / "setup.sh").read_text(), re.MULTILINE)
+    script = [*(f"{name}() {{ :; }}" for name in helpers), 'tox() { echo "$@"; }', "source parts.sh", f"part_{part}"]
+    command = ["bash", "-euc", "\n".join([f"everything={str(everything).lower()}", *script])]
+    return (
+        subprocess.run(command, cwd=scripts, capture_output=True, text=True, check=True).stdout.split(" -- ")[1].split()
+    )
+
+
+def test_the_shorter_run_leaves_out_no_test_that_notices_a_missing_protection(scripts):
+    assert read_options(scripts, "thorough", everything=False) == ["-q", "-n3", "--tier=thorough", "--cov"]
+
+
+@pytest.mark.parametrize("part", ["plain", "oldest"])
+def test_only_the_shorter_run_narrows_the_tier_wide(scripts, part):
+    assert {"--tier=wide", "--narrow"} <= set(read_options(scripts, part, everything=False))
+    assert {"--tier=wide", "--narrow"} & set(read_options(scripts, part, everything=True)) == {"--tier=wide"}
+
+
+def test_each_folder_of_the_narrow_run_has_tests():
+    assert [folder for folder in DATABASE_FOLDERS if not any((ROOT / folder).rglob("test_*.py"))] == []
+
+
+def test_only_the_tier_quick_runs_the_scenarios_with_plain_statements(monkeypatch):
+    monkeypatch.delenv(claim_paths.VARIABLE, raising=False)
+    scenario = next(claim_paths.SCENARIOS.glob("test_*.py"))
+    assert claim_paths.path_of_test(scenario, "quick") == "plain"
+    assert claim_paths.path_of_test(scenario, "thorough") == "functions"
+
+
+def test_the_tier_quick_looks_for_a_broken_sql_function_with_the_functions(monkeypatch):
+    monkeypatch.delenv(claim_paths.VARIABLE, raising=False)
+    files = [
+        file for name, file in EXPECTED_IN.items() if any(edit.file.endswith(".sql") for edit in PROTECTIONS[name])
+    ]
+    assert {claim_paths.path_of_test(ROOT / file, "quick") for file in files} == {"functions"}
 
 
 def test_ci_lists_its_parts(run):

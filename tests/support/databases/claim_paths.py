@@ -13,6 +13,7 @@ from django_idempotency.storage.new_connections import NewConnectionStore
 VARIABLE = "IDEMPOTENCY_TEST_PATH"
 SWITCH = "IDEMPOTENCY_TEST_PATH_FILE"
 PATHS = ("functions", "plain")
+SCENARIOS = Path(__file__).parents[2] / "acceptance" / "scenarios"
 
 _CHOICES = {"functions": lambda *_: False, "plain": lambda *_: True, "automatic": NewConnectionStore._is_new}
 
@@ -25,6 +26,15 @@ def taking(path):
 
 def path_of_run(default="functions"):
     return os.environ.get(VARIABLE) or default
+
+
+def path_of_test(file, tier):
+    """The tier quick runs the scenarios as a default project does, so that the README's command covers both paths.
+
+    Later tiers keep to one path, because CI runs them once on each.
+    """
+    is_plain = tier == "quick" and file.is_relative_to(SCENARIOS)
+    return path_of_run(default="plain" if is_plain else "functions")
 
 
 def on(*paths):
