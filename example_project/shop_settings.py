@@ -60,7 +60,7 @@ TEMPLATES = [
 ]
 
 ROOT_URLCONF = "example_project.urls"
-LOGIN_URL = "rest_framework:login"
+LOGIN_URL = "/api/session/login/"
 WSGI_APPLICATION = "example_project.wsgi.application"
 
 db_url = env.str("DATABASE_URL", default="") or "postgres:///shop"

@@ -26,7 +26,7 @@ from django.utils import translation
 from example_project.demo.postgres import ON_SQLITE
 from tests.support.databases import claim_paths
 from tests.support.databases.vendors import DATABASE
-from tests.support.repository.tiers import DATABASE_FOLDERS, TIERS
+from tests.support.repository.tiers import DATABASE_PATHS, TIERS
 
 pytest_plugins = [
     "tests.fixtures.callers",
@@ -146,8 +146,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def is_in_narrow_run(item: pytest.Item) -> bool:
     is_quick = not any(item.get_closest_marker(tier) for tier in TIERS[1:])
-    is_in_folder = any(item.path.is_relative_to(item.config.rootpath / folder) for folder in DATABASE_FOLDERS)
-    return is_quick or is_in_folder or item.get_closest_marker("mariadb") is not None
+    is_listed = any(item.path.is_relative_to(item.config.rootpath / path) for path in DATABASE_PATHS)
+    return is_quick or is_listed or item.get_closest_marker("mariadb") is not None
 
 
 @pytest.hookimpl(wrapper=True)

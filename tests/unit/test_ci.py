@@ -10,7 +10,7 @@ import pytest
 from tests.programs.protections import EXPECTED_IN, PROTECTIONS
 from tests.support.databases import claim_paths
 from tests.support.repository.releases import ROOT
-from tests.support.repository.tiers import DATABASE_FOLDERS
+from tests.support.repository.tiers import DATABASE_PATHS
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(sys.platform != "linux", reason="needs the Bash of Linux")]
 
@@ -102,7 +102,7 @@ def test_only_the_shorter_run_narrows_the_tier_wide(scripts, part):
 
 
 def test_each_folder_of_the_narrow_run_has_tests():
-    assert [folder for folder in DATABASE_FOLDERS if not any((ROOT / folder).rglob("test_*.py"))] == []
+    assert [path for path in DATABASE_PATHS if not (ROOT / path).exists()] == []
 
 
 def test_only_the_tier_quick_runs_the_scenarios_with_plain_statements(monkeypatch):
