@@ -21,8 +21,8 @@ class Run:
     def __init__(self, site: Site, given: Scenario, way: Way, mode: IdempotencyMode = ATOMIC) -> None:
         self.site = site
         self.steps = given.steps
-        # Django Ninja answers an exception inside the request's block, which therefore commits.
-        if connection.settings_dict["ATOMIC_REQUESTS"] and way in WAYS.values():
+        # Django Ninja answers an exception inside the request's block, which therefore commits, unless it is broken.
+        if connection.settings_dict["ATOMIC_REQUESTS"] and (way in WAYS.values() or given.breaks_atomic_requests):
             self.steps = given.steps_in_atomic_requests or given.steps
         self.handler = Handling(*given.does)
         self.entered = self.kept = self.recorded = 0

@@ -180,6 +180,7 @@ class Scenario:
     """:param does: what the handler does at its first entry, its second, and so on; the last repeats.
     :param steps: what the client sends and hears.
     :param steps_in_atomic_requests: what it sends and hears under ATOMIC_REQUESTS, if that differs.
+    :param breaks_atomic_requests: a failed query breaks the transaction of ATOMIC_REQUESTS, in every framework.
     :param policy: fields of the policy.
     :param open: anonymous callers get as far as the key.
     :param rest_only: raises what only the REST framework turns into an answer.
@@ -192,6 +193,7 @@ class Scenario:
     does: tuple[Behaviour, ...]
     steps: tuple[Step, ...]
     steps_in_atomic_requests: tuple[Step, ...] = ()
+    breaks_atomic_requests: bool = False
     policy: Mapping[str, Any] = field(default_factory=dict)
     open: bool = False
     rest_only: bool = False
@@ -577,6 +579,7 @@ BROKEN = [
         fresh(409),
         replayed(409),
         steps_in_atomic_requests=(undone(409), replayed(409)),
+        breaks_atomic_requests=True,
         transactional=True,
     ),
     scenario(

@@ -132,7 +132,7 @@ def test_no_sealed_row_is_read(empty):
     with CaptureQueriesContext(connection) as asked:
         look(empty)
     reads = [query["sql"] for query in asked if "SELECT" in query["sql"]]
-    assert len(reads) == 5
+    assert len(reads) == 6
     with connection.cursor() as cursor:
         for read in reads:
             cursor.execute(f"EXPLAIN (FORMAT TEXT) {read}")

@@ -33,7 +33,7 @@ def test_a_block_is_reported_once_it_is_counted_and_has_its_savepoint(connection
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_a_block_that_was_given_a_savepoint_ends_like_one_that_made_it(connection, monkeypatch, fails):
-    savepoint, release = transaction.savepoint(), Mock(wraps=connection.savepoint_commit)
+    savepoint, release = connection.savepoint(), Mock(wraps=connection.savepoint_commit)
     monkeypatch.setitem(vars(connection), "savepoint_commit", release)
     with suppress(LookupError), transaction.atomic(savepoint=False):
         db_blocks.give_savepoint(connection, savepoint)
