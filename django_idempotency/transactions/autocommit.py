@@ -75,8 +75,12 @@ class LikeAutocommit(db.TransparentWrapper):
         try:
             return self._execute(execute, sql, params, many, context, savepoint=savepoint)
         except DatabaseFailure as error:
-            if _is_lasting(error) and (self._savepoint or not is_in_block):
+            if is_in_block and not self._savepoint:
+                raise  # The view's own block rolls back.
+            if _is_lasting(error):
                 self._undo_statement(savepoint, had_errors=had_errors)
+            else:
+                self.may_have_lost_writes = True
             raise
 
     def _execute(
