@@ -333,11 +333,16 @@ def test_another_server_is_refused_by_the_first_claim_and_by_the_check(
     assert (fault.id, reason in fault.msg) == ("django_idempotency.E002", True)
 
 
+def name_user(lab):
+    """No other test has a user of this name. MySQL allows 32 characters."""
+    return f"u{lab.database[-31:]}"
+
+
 def test_the_checks_notice_a_server_that_takes_no_writes_and_a_right_that_is_missing(backend, settings):
     lab = backend.laboratory
     owner, read_only = lab.session(), lab.session(options={"init_command": "SET SESSION TRANSACTION READ ONLY"})
-    role = lab.database  # No other test has a user of this name.
-    lab.do(f"CREATE USER {role}", f"GRANT SELECT, INSERT, UPDATE ON {role}.* TO {role}", alias=owner)
+    role = name_user(lab)
+    lab.do(f"CREATE USER {role}", f"GRANT SELECT, INSERT, UPDATE ON {lab.database}.* TO {role}", alias=owner)
     limited = lab.session(USER=role, PASSWORD="")
     settings.IDEMPOTENCY = {"DATABASES": (read_only, limited)}
     faults = check_databases([read_only, limited])
@@ -352,7 +357,7 @@ def test_the_checks_need_no_right_on_the_table_of_migrations(backend, settings):
         return [fault.id for fault in check_databases([alias])]
 
     lab = backend.laboratory
-    owner, role = lab.session(), lab.database
+    owner, role = lab.session(), name_user(lab)
     of_counts = (
         f"GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_{table} TO {role}"
         for table in ("outcome_count", "oldest_in_flight")
@@ -375,8 +380,8 @@ def test_the_checks_need_no_right_on_the_table_of_migrations(backend, settings):
 def test_a_server_that_refuses_the_account_is_out_of_reach(backend, options):
     """So a request gets 503, and a task is retried, as on PostgreSQL."""
     lab = backend.laboratory
-    owner, role = lab.session(), lab.database
-    lab.do(f"CREATE USER {role} {options}", f"GRANT ALL ON {role}.* TO {role}", alias=owner)
+    owner, role = lab.session(), name_user(lab)
+    lab.do(f"CREATE USER {role} {options}", f"GRANT ALL ON {lab.database}.* TO {role}", alias=owner)
     try:
         with pytest.raises(OperationalError) as refused:
             lab.do("SELECT 1", alias=lab.session(USER=role, PASSWORD=""))
