@@ -24,6 +24,7 @@ from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.failpoints import arm
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
+from django_idempotency.storage import store_for
 from django_idempotency.storage.retention import coverage
 from tests.support.databases import claim_paths
 from tests.support.databases.wire import Wire
@@ -119,6 +120,7 @@ def send(committed_on_server, settings):
 def connection_kind(request, send, monkeypatch):
     """A new connection uses plain statements, once a claim of the process has shown that there is no pooler."""
     monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", 0 if request.param == "new" else None)
+    monkeypatch.setattr(store_for("default"), "_has_other_isolation", False)  # An earlier test may have set it.
     send(through_mixin(IdempotencyMode.ATOMIC))
     connection.close()
     yield request.param
