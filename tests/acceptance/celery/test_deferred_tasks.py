@@ -215,7 +215,9 @@ def test_recycled_workers_a_pause_and_kills_run_no_task_twice_and_lose_none_unli
             assert StagedTask.objects.exclude(pk__in=earlier).count() >= 6, "the pause has kept their messages back"
             proxy.fault = None
             assert request("well") == 0
-        eventually(lambda: select_memos("order task").count() == 4, "each task has committed", within=90)
+        # Not the tasks' commits: time must pass after the last task has marked its message as taken.
+        kills = "raised error: WorkerLostError"
+        eventually(lambda: worker.log().count(kills) == len(points), "each task has ended", within=90)
         sweep_and_drain(broker, worker)
 
     orders = [memo.split()[1] for memo in select_memos("order")]
