@@ -99,6 +99,12 @@ Each is a tuple of the HTTP methods and the code or type of each layer, because 
 
 
 def _validate_layers(view: Any, methods: Collection[str]) -> None:
+    # The inner protection would refuse each request with a key, because it finds the transaction of the outer one.
+    if any(map(is_protected, layers_of(getattr(view, "dispatch", view)))):
+        raise TypeError(
+            "This view has idempotent_view already, perhaps through a base class. To give subclasses policies of their "
+            "own, decorate them, and not their base."
+        )
     for layer in reachable_from(view):
         cls = layer if isinstance(layer, type) else class_of(layer)
         if hasattr(cls, "authentication_classes"):
@@ -114,12 +120,6 @@ def _validate_layers(view: Any, methods: Collection[str]) -> None:
                 "login_required(idempotent_view(view)). A view that can only check it inside, as those for GraphQL do, "
                 "cannot be protected: protect the functions that it calls by once, with the caller as their tenant."
             )
-    # The inner protection would refuse each request with a key, because it finds the transaction of the outer one.
-    if any(map(is_protected, layers_of(getattr(view, "dispatch", view)))):
-        raise TypeError(
-            "This view has idempotent_view already, perhaps through a base class. To give subclasses policies of their "
-            "own, decorate them, and not their base."
-        )
 
 
 def is_ninja_operation(layer: Any) -> bool:

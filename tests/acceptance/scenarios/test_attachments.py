@@ -403,8 +403,6 @@ REFUSED_WHEN_MADE = {
         "idempotent_view on a subclass of a decorated class": lambda: idempotent_view(
             view_class(idempotent_view(view_class(View)), post=plain_method)
         ),
-    },
-    "has idempotent_view already|Another view is named": {
         "idempotent_view on the view of a decorated class": lambda: idempotent_view(
             idempotent_view(view_class(View, post=plain_method)).as_view()
         ),
