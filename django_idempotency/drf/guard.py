@@ -8,12 +8,15 @@ The usual request passes three methods of ``Guard``:
 
 If a recorded response or an error of this package replaces the view's response, ``_handle`` returns a placeholder.
 ``finalize_response`` adds its headers to that, and ``_finish`` fills it with the response to send.
+
+In a batch, a project's ``dispatch`` calls the handler for each item of a list. All share the claim of the first.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -23,20 +26,27 @@ from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
 from rest_framework.views import APIView
 
-from ..core.errors import IdempotencyError
+from ..claims.keyed_request import KeyedRequest
+from ..core.errors import IdempotencyError, TransactionConflict
+from ..core.fingerprint import Content, JsonBody
+from ..core.keys import check_built_key
+from ..core.policy import ResolvedPolicy
 from ..http.atomic_requests import leads_to, transactions_of
-from ..http.bodies import has_broken_off, stop_buffering
+from ..http.lifecycle import FrameworkAdapter
 from ..http.plan import Plan
-from ..http.requests import has_key
+from ..http.requests import has_key, read_key
+from ..internals.django.lengths import has_broken_off
 from ..internals.django.responses import post_render_callbacks
+from ..internals.django.streams import stop_buffering
+from ..internals.rest_framework import django_request
 from ..transactions.errors import is_connection_failure
-from .batches import Batch, skip_item
+from .api_keys import API_KEYS, list_former_contents, name_api_keys
 from .custom_dispatch import refuse_loop, refuse_skipped_handler
 from .exception_handler import is_broken_read, make_incomplete_error, sparing_key_transaction
-from .hooks import Hooks
+from .hooks import Hooks, has_key_hook, overrides, read_view_content
+from .parsing import SMALLEST_SHARED, SharedBody
 from .patching import Handler, ViewPatches
-from .policies import find_plan, find_protected_endpoint, find_requested_method
-from .reading import ViewReader, name_if_swapped
+from .policies import find_plan, find_protected_endpoint, find_requested_method, name_if_swapped
 from .responses import (
     DENIALS,
     call_post_render_callbacks,
@@ -53,7 +63,7 @@ from .responses import (
 logger = logging.getLogger("django_idempotency")
 
 
-class Guard(ViewReader):
+class Guard(FrameworkAdapter):
     """Handles the key of one request to ``view``. The usual request comes first, in order, then each special case.
 
     :param key_elsewhere: the key may be outside the header. The policy, which may depend on the caller, decides later.
@@ -74,6 +84,13 @@ class Guard(ViewReader):
     """Whether the view's ``handle_exception`` has run. The status cannot tell: some projects send errors with 200."""
     _runs_code_after_handler: bool
     """Whether the project has a ``dispatch`` or a ``finalize_response`` of its own."""
+    _get_claim_error: Callable[[], Exception] = TransactionConflict
+    """Returns what a further item of a batch raises if there is no claim: the error of the first item's claim."""
+    _api_keys: Sequence[str] = ()
+    """The hashes of the caller's API keys. Set only for a caller without a user, whom the first hash then names."""
+    _swapped_handler = ""
+    """The name of the handler if ``initial`` has chosen another one than the URL leads to."""
+    _shared_body: SharedBody | None = None
 
     def __init__(
         self,
@@ -95,7 +112,6 @@ class Guard(ViewReader):
         self._key_elsewhere = key_elsewhere
         self._sent_method = (request.method or "").lower()
         self._patches = ViewPatches(view, request, self._sent_method)
-        self._batch = Batch()
 
     def call(self, dispatch: Handler, defer: bool) -> HttpResponseBase:
         """Call ``dispatch`` with guarded handlers, and return the response to send.
@@ -134,8 +150,9 @@ class Guard(ViewReader):
         """Claim the key and run the handler, or return a placeholder for the response that is sent instead."""
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
-        if self._replacement is not None:  # An earlier item of a batch was replayed or refused.
-            return skip_item(self._replacement)
+        if self._replacement is not None:  # An earlier item of a batch was replayed or refused, which covers all.
+            status, headers = self._replacement.status_code, self._replacement.headers
+            return make_placeholder(HttpResponse(b"{}", status=status, headers=headers))
 
         request = args[0] if args else self._view.request
         requested_method = find_requested_method(self.request, self._sent_method, request.method)
@@ -166,7 +183,9 @@ class Guard(ViewReader):
     def _claim_once(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
         """Claim the key, or keep its recorded response, to send it instead of the view's."""
         if self.is_protecting:  # An earlier item of a batch has claimed the key, or tried to.
-            self._batch.require_claim(self.claim)
+            if self.claim is None:
+                raise self._get_claim_error()
+            self.claim.require_connection()  # Without the transaction, the writes would commit at once.
             return
         if plan is None:
             stop_buffering(self.request)
@@ -180,7 +199,8 @@ class Guard(ViewReader):
                 plan = with_compact_records(plan, self._view)
             self._replacement = self.enter(plan)
         except Exception as error:
-            self._batch.note_failed_claim(error)
+            # Keep the original traceback, which would otherwise grow with each item that raises the error again.
+            self._get_claim_error = partial(error.with_traceback, error.__traceback__)
             raise
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
@@ -201,10 +221,57 @@ class Guard(ViewReader):
 
     def restore_view(self) -> None:
         """Remove the patches. An outer ``dispatch`` may call the same view instance again, with a new guard."""
-        self._batch.forget_error()
+        self._get_claim_error = TransactionConflict  # This breaks the reference cycle through the traceback.
         if self._shared_body:
             self._shared_body.forget()  # The request is part of a reference cycle, and outlives its response.
         self._patches.remove()
+
+    # --- what run_once() asks the view's hooks before the claim, in this order ---
+
+    def read_key(self, policy: ResolvedPolicy) -> str | None:
+        if not has_key_hook(self._view):
+            return read_key(django_request(self.view_request), policy.key, self.view_request)
+        self._view._idempotency_policy_in_effect = policy  # noqa: SLF001 - the mixin's own
+        key = self._view.get_idempotency_key(self.view_request, policy)
+        return None if key is None else check_built_key(key)  # An override may return "" if there is none.
+
+    def read_principal(self, policy: ResolvedPolicy) -> str | None:
+        return self._view.get_idempotency_scope(self.view_request, policy)
+
+    def has_scope_hook(self) -> bool:
+        return overrides(type(self._view), "get_idempotency_scope")
+
+    def name_client(self) -> str | None:
+        if application := super().name_client():
+            return application
+        self._api_keys = name_api_keys(self._view, self.view_request)
+        return self._api_keys[0] if self._api_keys else None
+
+    def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
+        view = self._view
+        has_default_hooks = (
+            getattr(view.get_idempotency_scope, "__func__", None) is Hooks.get_idempotency_scope
+            and getattr(view.get_idempotency_fingerprint, "__func__", None) is Hooks.get_idempotency_fingerprint
+        )
+        if principal and policy.scope is None and has_default_hooks:
+            # The principal already identifies the user, so skip a second look-up.
+            content = read_view_content(view, self.view_request, policy, principal)
+        else:
+            content = view.get_idempotency_fingerprint(self.view_request, policy)
+        if len(self._api_keys) > 1:
+            # Customers may share the first API key, so compare all of them. They go into the fingerprint, because
+            # adding them to the scope would change the ids of existing records.
+            content = replace(content, url_kwargs={**content.url_kwargs, API_KEYS: " ".join(self._api_keys)})
+        return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
+
+    def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:
+        super().prepare_claim(plan, keyed)
+        if API_KEYS in keyed.content.url_kwargs:
+            keyed.equivalents = partial(list_former_contents, keyed.content, keyed.equivalents)
+        body = keyed.content.body
+        if isinstance(body, JsonBody) and len(body.raw) >= SMALLEST_SHARED:
+            self._shared_body = SharedBody(self.view_request, plan)
+            keyed.content = replace(keyed.content, body=self._shared_body.parse_for_fingerprint(body))
 
     # --- refusals, such as a 409 ---
 

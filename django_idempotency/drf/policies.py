@@ -1,4 +1,4 @@
-"""Find the policy of a handler: the view's policy, overridden by the fields that ``@idempotent`` sets.
+"""Find the handler of a request, and its policy: the view's policy, overridden by the fields that ``@idempotent`` sets.
 
 ``@idempotent`` protects nothing by itself. It leaves a ``Mark`` with its fields on the handler, and the mixin applies
 that mark to each request. If the mixin has not, the handler refuses to run.
@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
+from types import MethodType
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -178,3 +179,26 @@ def require_mark_applied(arguments: tuple[Any, ...], mark: Mark, name: str) -> N
         "on a function, @idempotent goes above @api_view; a method that calls a marked one needs a mark of its own. "
         "A view without the REST framework takes @idempotent_view instead."
     )
+
+
+def name_if_swapped(view: Hooks, request: Request, method: str, handler: Callable[..., Any]) -> str:
+    """Return the handler's name if ``initial`` has swapped it, or "". The fingerprint must include that choice."""
+    routed = actions_of(view).get(method)
+    action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
+    usual = getattr(type(view), routed or method, None)
+    is_same = type(handler) is MethodType and handler.__func__ is usual and handler.__self__ is view
+    is_routed = action == routed and method == (request.method or "").lower()
+    if is_routed and (is_same or _name_handler(handler, view) == _name_handler(usual, view)):
+        return ""
+    return f"{method} {_name_handler(handler, view)} {action}"
+
+
+def _name_handler(handler: Any, view: Hooks) -> str:
+    """Return the name of a handler, and the class of its object. Two classes may inherit one method."""
+    while type(handler) is partial:
+        handler = handler.func
+    name = getattr(handler, "__name__", "")
+    default_owner = view if name else handler  # A callable object has no name.
+    owner = getattr(handler, "__self__", default_owner)
+    cls = owner if isinstance(owner, type) else type(owner)
+    return f"{name} {dotted_path(handler)} {dotted_path(cls)}"

@@ -11,7 +11,6 @@ from django.http.response import HttpResponseBase
 
 from ..claims.claim import CLIENT_ERRORS, Claim
 from ..internals.django import db, handlers
-from ..transactions.deferred_work import deferred_work
 from ..transactions.writes import Writes
 from .recording import asks_for_retry, is_refusal
 
@@ -45,6 +44,6 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
     new_hooks = [hook for _, hook, _ in db.hooks_of(claim.connection)[old_hooks:]]
     if not (new_hooks or by_middleware.has_sent_write()):
         handlers.skip_exception_hooks(request, error, response)
-    elif deferred := deferred_work.get(claim.transactions):
+    elif deferred := claim.transactions.deferred:
         deferred.drop(new_hooks)  # The second call starts these tasks again, so do not send them twice.
     return None

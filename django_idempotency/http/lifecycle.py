@@ -34,12 +34,12 @@ from ..core.keys import record_id
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import IdempotencyMode
 from ..failpoints import hit_failpoint
+from ..internals.django.streams import stop_buffering
 from ..notices import warn_once
 from ..signals import report
 from ..transactions.errors import is_connection_failure
 from ..transactions.on_commit import report_after_commits
 from ..transactions.request import RequestTransactions
-from .bodies import stop_buffering
 from .exceptions import respond_to_refusal
 from .plan import Plan
 from .problems import problem_response

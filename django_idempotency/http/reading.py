@@ -31,7 +31,9 @@ from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
 from ..internals.django.form_limits import FORM_TOO_LARGE
+from ..internals.django.lengths import BROKEN_OFF, refuse_partial_form
 from ..internals.django.requests import parsed_form, would_authenticate
+from ..internals.django.streams import Bookmark, call_and_rewind
 from ..keys import FORM_FIELD
 from ..notices import log_once, warn_once
 from ..scopes import (
@@ -46,7 +48,7 @@ from ..scopes import (
 )
 from ..signals import report
 from ..transactions.errors import error_class
-from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
+from .bodies.reading import read_body
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .special_cases.renamed_views import under_former_name

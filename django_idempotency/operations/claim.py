@@ -45,7 +45,6 @@ from ..storage.contents import ProgressColumns, write_progress
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
-from ..transactions.deferred_work import deferred_work, store_deferred_work
 from ..transactions.ending import not_left_open, require_commit
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
@@ -291,10 +290,11 @@ class PhasedClaim(Claim):
                 finally:
                     writes.stop()
                 self._require_intact()  # A codec is project code too, and may have broken the transaction.
-                store_deferred_work(self.transactions)
+                if deferred := self.transactions.deferred:
+                    deferred.store()
         finally:
             self.writes = self.handled_before_phase = None
-            if deferred := deferred_work.get(self.transactions):
+            if deferred := self.transactions.deferred:
                 deferred.settle(is_commit_in_doubt=self._unconfirmed is not None)
 
     @contextmanager

@@ -37,7 +37,6 @@ from ..internals.django.querysets import is_caught_by_orm
 from ..models import StagedTask
 from ..storage.packets import require_room_in_packet
 from ..transactions.connecting import repeat_if_broken
-from ..transactions.deferred_work import deferred_work
 from ..transactions.errors import error_class
 from ..transactions.on_commit import is_in_hook
 from . import staged_tasks
@@ -89,9 +88,9 @@ def defer(call: DeferredCall) -> None:
     owner = [claim for claim in claims if claim.connection is claims[0].connection][-1]
     if connections[owner.store.alias] is owner.connection and not db.cannot_commit(owner.connection):
         require_room_in_packet(owner.connection, call.packed, f"The task {call.name}")
-    tasks = deferred_work.get(owner.transactions)
+    tasks = owner.transactions.deferred
     if not isinstance(tasks, DeferredTasks):
-        tasks = deferred_work[owner.transactions] = DeferredTasks(owner)
+        tasks = owner.transactions.deferred = DeferredTasks(owner)
         owner.after_end.insert(0, tasks.settle)  # First, so that no other callback can keep it from running.
     is_alert = _is_in_except_block(claims[0])
     tasks.add(call, is_alert=is_alert)
@@ -153,7 +152,7 @@ def _is_in_except_block(claim: Claim) -> bool:
 
 
 def _find_deferred_tasks() -> list[DeferredTasks]:
-    found = (deferred_work.get(claim.transactions) for claim in _find_claims())
+    found = (claim.transactions.deferred for claim in _find_claims())
     return [tasks for tasks in found if isinstance(tasks, DeferredTasks)]
 
 
@@ -282,7 +281,7 @@ class DeferredTasks:
 
     def settle(self, *, is_commit_in_doubt: bool = False) -> None:
         """Send the alerts that a rollback has dropped. Call this when the transaction has ended, in whatever way."""
-        deferred_work.pop(self._claim.transactions, None)
+        self._claim.transactions.deferred = None
         error = sys.exc_info()[1]
         if error is not None and error is not self._handled_at_commit:
             is_commit_in_doubt |= isinstance(error, OutcomeUnknown) or not isinstance(error, Exception)

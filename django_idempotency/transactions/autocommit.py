@@ -19,8 +19,8 @@ from typing import Any
 from django.db import Error as DatabaseFailure
 from django.db.transaction import TransactionManagementError
 
-from ..internals.django import db, db_blocks
-from ..internals.django.db_patches import Patches
+from ..internals.django import db
+from ..internals.django.db_patches import Patches, observe, stop_observing
 from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, as_text, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
 from .local_settings import Values, find_changed, read_values, write_values
@@ -52,13 +52,13 @@ class LikeAutocommit(db.TransparentWrapper):
         self._patches = Patches()
         self._patches.wrap(connection, "savepoint_commit", self._release)
         self._patches.wrap(connection, "savepoint_rollback", self._roll_back)
-        db_blocks.observe(connection, self._enter_block, self._forgive)
+        observe(connection, self._enter_block, self._forgive)
         wrappers = db.wrappers_of(connection)
         wrappers.insert(wrappers.index(writes) + 1, self)  # Writes must see the statement as the view has sent it.
 
     def stop(self) -> None:
         db.wrappers_of(self._connection).remove(self)
-        db_blocks.stop_observing(self._connection)
+        stop_observing(self._connection)
         self._patches.remove(has_failed=False)
 
     # Statements.
@@ -144,9 +144,9 @@ class LikeAutocommit(db.TransparentWrapper):
     def _enter_block(self) -> None:
         connection = self._connection
         is_outermost = db.count_blocks(connection) == self._depth + 1
-        if is_outermost and db_blocks.lacks_savepoint(connection) and not db.cannot_commit(connection):
+        if is_outermost and db.lacks_savepoint(connection) and not db.cannot_commit(connection):
             self._savepoint = self._name_savepoint()
-            db_blocks.give_savepoint(connection, self._savepoint)
+            db.give_savepoint(connection, self._savepoint)
             self._unsent.append(connection.ops.savepoint_create_sql(self._savepoint))
             self._writes.note_statement(connection, self._unsent[-1])
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -14,13 +14,25 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from .blocks import Block, refuse_outer_block
-from .deferred_work import store_deferred_work
 from .ending import require_commit
 from .errors import is_temporary
 from .on_commit import isolate_hooks
 from .silent_rollbacks import mark_beginning
 
 logger = logging.getLogger("django_idempotency")
+
+
+class DeferredWork(Protocol):
+    """The messages that wait for one COMMIT. The outbox implements this, because the core may not import it."""
+
+    def drop(self, hooks: list[object]) -> None:
+        """Let a rollback discard the messages that these ``on_commit`` hooks would send."""
+
+    def store(self) -> None:
+        """Write the messages into the transaction that is about to commit."""
+
+    def settle(self, *, is_commit_in_doubt: bool = False) -> None:
+        """After the transaction has ended, send the messages that must survive a rollback."""
 
 
 class RequestTransactions:
@@ -37,6 +49,9 @@ class RequestTransactions:
 
     has_project_failed = False
     """Whether a database error came from the project's own constraint or hook. It is then not answered as an outage."""
+
+    deferred: DeferredWork | None = None
+    """Set by the outbox, from the first message that waits for the COMMIT until ``settle()``."""
 
     def __init__(self, on_reopen: Callable[[], None] | None = None, *, joins: bool = False) -> None:
         self.on_reopen = on_reopen
@@ -83,7 +98,8 @@ class RequestTransactions:
 
     def isolate_hooks(self) -> dict[str, list[Any]]:
         """Keep a failing ``on_commit`` hook from cancelling the others. Return the hooks of each alias that commits."""
-        store_deferred_work(self)  # Messages that wait for the COMMIT get rows, to survive a crash too.
+        if self.deferred:
+            self.deferred.store()  # Messages that wait for the COMMIT get rows, to survive a crash too.
         return {alias: isolate_hooks(block.connection) for alias, block in self.blocks.items() if block.outermost}
 
     def commit(self, last: str | None = None) -> None:

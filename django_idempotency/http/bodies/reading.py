@@ -1,24 +1,43 @@
-"""Choose how a body is compared: as a document, as an upload, or by its bytes."""
+"""Read a body for the fingerprint: JSON or a form by its values, an upload by its parts, any other by its bytes."""
 
 from __future__ import annotations
 
 import io
+import re
+from dataclasses import replace
+from functools import partial
 from typing import Any
+from urllib.parse import parse_qsl
 
+from django.conf import settings
 from django.http import HttpRequest, UnreadablePostError
 
 from ...core.errors import MalformedBody
 from ...core.fingerprint import (
+    FORM,
     MULTIPART,
     Body,
     EmptyBody,
+    FormBody,
+    JsonBody,
+    MediaType,
     OpaqueBody,
     digest_stream,
+    is_json,
+    looks_like_json,
 )
+from ...core.nesting import MAX_DEPTH, is_too_deep
 from ...internals.django.lengths import BROKEN_OFF, read_length
 from ...internals.django.streams import peek
-from .documents import read_document
 from .media_types import CONTENT_HEADERS, read_media_type
+
+_LARGE_FORM, _LARGE_JSON = 1024 * 1024, 256 * 1024
+"""Above these sizes, an old record (fingerprint scheme 1) may have hashed the raw bytes, so those are hashed too."""
+
+_LARGEST_WITHOUT_LIMIT = 16 * 1024 * 1024
+"""Applies if the project has turned Django's limit off. Its view may stream a file that does not fit into memory."""
+
+_CHUNK = 64 * 1024
 
 
 def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
@@ -52,7 +71,7 @@ def _read_file(request: HttpRequest, file: Any, *, needs_fields: bool) -> Body:
 
         body = read_multipart(request, file, size, media_type)
     elif size and "charset" not in dict(media_type):  # the parsers here assume UTF-8
-        body = read_document(request.content_type or "", file, size, media_type, needs_fields=needs_fields)
+        body = _read_document(request.content_type or "", file, size, media_type, needs_fields=needs_fields)
     if body is None and not size:
         # Django decodes the query string with the charset of the body, even if there is no body.
         return EmptyBody(tuple(pair for pair in media_type if pair[0] in ("charset", *CONTENT_HEADERS)))
@@ -70,3 +89,53 @@ def _has_unread_chunks(request: HttpRequest) -> bool:
         return bool(request.META["wsgi.input"].read(1))
     except OSError as error:
         raise UnreadablePostError(BROKEN_OFF) from error
+
+
+def _read_document(
+    content_type: str, file: Any, size: int, media_type: MediaType, *, needs_fields: bool
+) -> Body | None:
+    """Return JSON or a URL-encoded form. None if only its bytes can be compared, or it is too large to be parsed."""
+    is_form = content_type == FORM
+    if not is_form and not is_json(content_type):
+        return None
+    if not is_form and size > MAX_DEPTH:  # A shorter body cannot be nested too deep.
+        _refuse_deep_json(file)
+    is_large = size > (_LARGE_FORM if is_form else _LARGE_JSON)
+    if is_large and _exceeds_upload_limit(size, needs_fields=needs_fields):
+        return None
+    body = _parse_form(file.read(), media_type) if is_form else JsonBody(file.read(), media_type)
+    if body is None or not is_large:
+        return body
+    unparsed = OpaqueBody(digest_stream(file), media_type)
+    return replace(body, unparsed=unparsed)
+
+
+def _exceeds_upload_limit(size: int, *, needs_fields: bool) -> bool:
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    if limit is None:
+        return size > _LARGEST_WITHOUT_LIMIT and not needs_fields
+    return size > limit
+
+
+def _refuse_deep_json(file: Any) -> None:
+    """:raises MalformedBody: the parser of the view would fail with a 500, which invites retries."""
+    is_plain = re.match(rb"\s*[\[{][\s -~]", file.read(_CHUNK))  # not packed, encrypted or in UTF-16
+    file.seek(0)
+    is_refused = is_plain and is_too_deep(iter(partial(file.read, _CHUNK), b""))
+    file.seek(0)
+    if is_refused:
+        raise MalformedBody(f"its JSON is nested more than {MAX_DEPTH} levels deep; send a flatter document")
+
+
+def _parse_form(raw: bytes, media_type: MediaType) -> FormBody | None:
+    # Parse only printable ASCII. Django decodes other bytes differently from their %-escapes, and a body with spaces
+    # may be no form at all.
+    if re.search(rb"[^!-~]", raw) or looks_like_json(raw):
+        return None
+    try:
+        # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.
+        limit = settings.DATA_UPLOAD_MAX_NUMBER_FIELDS
+        fields = parse_qsl(raw.decode(), keep_blank_values=True, encoding="latin-1", max_num_fields=limit)
+    except ValueError:
+        return None
+    return FormBody(tuple(fields), media_type)

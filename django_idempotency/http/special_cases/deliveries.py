@@ -16,10 +16,10 @@ from ...core.keys import record_id
 from ...core.policy import ResolvedPolicy
 from ...core.scope import build_scope, endpoint_of
 from ...core.states import RecordedResponse
+from ...internals.django.streams import call_and_rewind
 from ...models import IdempotencyKey
 from ...storage.dialects import Now
 from ...webhooks import WebhookScope
-from ..bodies import call_and_rewind
 from ..responses import replay
 
 

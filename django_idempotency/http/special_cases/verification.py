@@ -12,9 +12,10 @@ from django.http import Http404, HttpRequest, RawPostDataException, UnreadablePo
 from ...awaiting import awaited
 from ...claims.claiming import refuse_outage
 from ...core.errors import IdempotencyError, InvalidSignature, MalformedBody, MethodNotAllowed, without_arguments
+from ...internals.django.lengths import BROKEN_OFF
+from ...internals.django.streams import call_and_rewind
 from ...notices import log_once
 from ...webhooks import refusal_reasons
-from ..bodies import BROKEN_OFF, call_and_rewind
 from ..plan import Plan
 
 _NO_MISTAKES = (

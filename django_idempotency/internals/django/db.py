@@ -196,3 +196,13 @@ def supports_multiple_statements(connection: BaseDatabaseWrapper) -> bool:
         # An execute wrapper, such as pghistory's, may add a statement whose result would be mistaken for ours.
         and not has_other_wrappers(connection)
     )
+
+
+def lacks_savepoint(connection: Any) -> bool:
+    """Return whether the innermost block was entered with ``savepoint=False``."""
+    return connection.savepoint_ids[-1] is None
+
+
+def give_savepoint(connection: Any, savepoint: str) -> None:
+    """Let the innermost block release this savepoint when it exits, or roll back to it."""
+    connection.savepoint_ids[-1] = savepoint

@@ -7,6 +7,9 @@ it.
 in another request. Django then closes a cursor that has ended with its transaction, and that error silently breaks the
 present one. It can also deadlock on a driver lock that its own thread holds. A streamed response may
 also outlive the transaction, and with it the cursor that it reads.
+
+``observe`` learns of two things that Django does to a connection without calling a method of it: ``Atomic.__enter__()``
+appends to ``atomic_blocks``, and a failed ``save()`` or ``update()`` sets ``needs_rollback`` and then ``rollback_exc``.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ import pickle
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from tempfile import TemporaryFile
 from typing import Any
 from weakref import WeakSet, finalize
@@ -149,3 +152,37 @@ def _build_silent_close(cursor: Any) -> Callable[[], None]:
     from psycopg import Cursor  # It is not installed for other databases.
 
     return partial(Cursor.close, cursor.cursor)
+
+
+class _Blocks(list[Any]):
+    on_entry: Callable[[], None]
+
+    def append(self, block: Any) -> None:
+        super().append(block)
+        self.on_entry()
+
+
+def observe(connection: Any, on_entry: Callable[[], None], on_failed_write: Callable[[BaseException], None]) -> None:
+    connection.atomic_blocks = blocks = _Blocks(connection.atomic_blocks)
+    blocks.on_entry = on_entry
+    connection.idempotency_on_failed_write = on_failed_write
+    connection.__class__ = _report_failed_writes(connection.__class__)
+
+
+def stop_observing(connection: Any) -> None:
+    connection.__class__ = type(connection).__base__
+    connection.atomic_blocks = [*connection.atomic_blocks]
+    del connection.idempotency_on_failed_write
+
+
+@cache
+def _report_failed_writes(cls: type) -> type:
+    def read(connection: Any) -> Any:
+        return vars(connection)["rollback_exc"]
+
+    def write(connection: Any, error: BaseException | None) -> None:
+        vars(connection)["rollback_exc"] = error
+        if error is not None and (report := vars(connection).get("idempotency_on_failed_write")):  # A copy has none.
+            report(error)
+
+    return type(cls.__name__, (cls,), {"__module__": cls.__module__, "rollback_exc": property(read, write)})

@@ -27,7 +27,7 @@ from rest_framework.viewsets import ViewSet
 from django_idempotency import FingerprintRules
 from django_idempotency.core.canonical import canonicalize
 from django_idempotency.drf import IdempotencyMixin
-from django_idempotency.http.bodies import read_body
+from django_idempotency.http.bodies.reading import read_body
 from django_idempotency.keys import from_body, from_form, from_header
 from tests.support.sending.multipart import multipart
 

@@ -21,7 +21,7 @@ from django_idempotency import BodyCodec
 from django_idempotency.core.errors import OutcomeUnknown, StoreUnavailable
 from django_idempotency.core.states import RecordedResponse
 from django_idempotency.functions import once
-from django_idempotency.http.bodies import read_body
+from django_idempotency.http.bodies.reading import read_body
 from django_idempotency.operations import operation
 from django_idempotency.scopes import by_credential, by_user
 from django_idempotency.storage.portable import PortableStore

@@ -23,7 +23,6 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
 from django_idempotency.operations import operation
 from django_idempotency.outbox import send_at_once
-from django_idempotency.transactions.deferred_work import deferred_work
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -42,8 +41,7 @@ WAYS = {
 
 @pytest.fixture
 def shop(celery_shop):
-    yield celery_shop
-    assert not deferred_work
+    return celery_shop
 
 
 def sent_in_view(shop, act, **options):

@@ -7,7 +7,7 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connections, transaction
 
-from django_idempotency.internals.django import db, db_blocks
+from django_idempotency.internals.django import db, db_patches
 
 pytestmark = pytest.mark.wide
 
@@ -20,13 +20,13 @@ def connection(transactional_db):
 
 @pytest.fixture
 def observe(connection):
-    yield lambda on_entry=list, on_failed_write=id: db_blocks.observe(connection, on_entry, on_failed_write)
-    db_blocks.stop_observing(connection)
+    yield lambda on_entry=list, on_failed_write=id: db_patches.observe(connection, on_entry, on_failed_write)
+    db_patches.stop_observing(connection)
 
 
 def test_a_block_is_reported_once_it_is_counted_and_has_its_savepoint(connection, observe):
     seen = []
-    observe(on_entry=lambda: seen.append((db.count_blocks(connection), db_blocks.lacks_savepoint(connection))))
+    observe(on_entry=lambda: seen.append((db.count_blocks(connection), db.lacks_savepoint(connection))))
     with transaction.atomic(), transaction.atomic(savepoint=False):
         assert seen == [(2, False), (3, True)]
 
@@ -36,7 +36,7 @@ def test_a_block_that_was_given_a_savepoint_ends_like_one_that_made_it(connectio
     savepoint, release = connection.savepoint(), Mock(wraps=connection.savepoint_commit)
     monkeypatch.setitem(vars(connection), "savepoint_commit", release)
     with suppress(LookupError), transaction.atomic(savepoint=False):
-        db_blocks.give_savepoint(connection, savepoint)
+        db.give_savepoint(connection, savepoint)
         Group.objects.create(name="new")
         transaction.on_commit(list)
         if fails:
