@@ -20,7 +20,6 @@ from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
 from ..core.states import ROLLED_BACK_MODES, ClaimVersion, IdempotencyMode
 from ..core.values.documents import NotStorable, as_document
-from ..models import IdempotencyKey
 from ..operations.answers import WITHOUT_CONTENT
 from ..operations.definitions import Happened
 from ..recovery import decisions
@@ -306,10 +305,7 @@ class Resolve(ManualDecision):
         return preview_answer(key, cleaned["status"], cleaned.get("data"))
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
-        try:
-            headers = [note_references(key)] if key.operation else []
-        except IdempotencyKey.DoesNotExist:  # Its parameters are read only now, and somebody has released it.
-            raise decisions.Refused(decisions.Refusal.GONE) from None
+        headers = [note_references(key)] if key.operation else []
         decisions.resolve_by_person(
             key._state.db, seen, note, status=cleaned["status"], data=cleaned.get("data"), headers=headers
         )

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from django.contrib import admin
 from django.contrib.admin.views.main import ChangeList
 from django.core.checks import CheckMessage
-from django.core.exceptions import PermissionDenied
+from django.core.exceptions import PermissionDenied, ValidationError
 from django.core.paginator import Paginator
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.models import QuerySet
@@ -199,6 +199,13 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
 
     def get_queryset(self, request: HttpRequest) -> Keys:
         return with_ages(super().get_queryset(request).using(database_of(request)))
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
+        """Read all columns at once. A query for a deferred one could find the record sealed, or released."""
+        try:
+            return self.get_queryset(request).defer(None).get(pk=object_id)
+        except (IdempotencyKey.DoesNotExist, ValidationError):
+            return None
 
     def get_list_display(self, request: HttpRequest) -> Any:
         columns = super().get_list_display(request)

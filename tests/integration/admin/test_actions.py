@@ -457,6 +457,23 @@ class TestRaces:
         assert now(key).response_status == 201
         assert history() == []
 
+    @pytest.mark.wide
+    @pytest.mark.parametrize("first", ["release", "resolve"])
+    def test_another_person_decides_just_after_the_record_was_read(self, rivals, outside, monkeypatch, first):
+        key, other = held(), staff(*PERMISSIONS, username="other")
+        admin = site.get_model_admin(IdempotencyKey)
+        get_object = admin.get_object
+
+        def read_and_let_other_decide(*arguments):
+            monkeypatch.setattr(admin, "get_object", get_object)
+            found = get_object(*arguments)
+            decide(other, key, first)
+            return found
+
+        monkeypatch.setattr(admin, "get_object", read_and_let_other_decide)
+        assert "was not saved" in told(decide(rivals, key, "resolve", status=201))
+        assert [username for *_, username in history()] == ["other"]
+
     @pytest.mark.full
     def test_two_people_decide_at_once(self, rivals, crowd, outside):
         key = held()
