@@ -25,7 +25,7 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.operations import operation
 from django_idempotency.urls import protect
 
-pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
+pytestmark = pytest.mark.django_db(transaction=True)
 
 
 def order():
@@ -96,6 +96,7 @@ def test_the_retry_of_a_renamed_view_is_replayed(deploy, mode):
     assert [*IdempotencyKey.objects.values_list("id")] == ids
 
 
+@pytest.mark.wide
 def test_an_interrupted_record_is_found_although_its_count_was_lost(deploy):
     deploy("old", "at_most_once", fails=True)
     send()
@@ -104,6 +105,7 @@ def test_an_interrupted_record_is_found_although_its_count_was_lost(deploy):
     assert Group.objects.count() == 1
 
 
+@pytest.mark.wide
 def test_a_running_request_of_the_former_name_keeps_its_retry_waiting(deploy):
     deploy("old", "leased")
     send()
@@ -113,6 +115,7 @@ def test_a_running_request_of_the_former_name_keeps_its_retry_waiting(deploy):
     assert send().status_code == 409
 
 
+@pytest.mark.wide
 def test_another_caller_or_url_does_not_get_the_record_of_a_former_name(deploy):
     deploy("old")
     send()
@@ -135,6 +138,7 @@ class GroupAdmin(IdempotentModelAdmin):
     pass
 
 
+@pytest.mark.wide
 def test_a_request_sends_one_more_query_only_once_a_name_has_vanished(deploy):
     site = admin.AdminSite(name="office")
     site.register(Group, GroupAdmin)
@@ -158,6 +162,7 @@ def test_a_request_sends_one_more_query_only_once_a_name_has_vanished(deploy):
     assert count_queries("c") == usual + 1
 
 
+@pytest.mark.wide
 def test_counts_that_cannot_be_read_do_not_harm_a_request(deploy, monkeypatch, caplog):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
     deploy("new")

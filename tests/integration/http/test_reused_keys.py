@@ -17,7 +17,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.webhooks import webhook_policy
 
-pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.urls(__name__)]
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.urls(__name__)]
 
 RIGHT = 4711
 
@@ -57,6 +57,7 @@ def test_after_ten_wrong_pins_the_right_one_gets_the_same_answer(mode, atomic_re
 
 @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="its transactions take turns")
 @pytest.mark.parametrize("mode", ["atomic", "leased"])
+@pytest.mark.wide
 def test_guesses_that_have_all_read_the_record_share_the_last_422s(mode, monkeypatch):
     send(RIGHT, mode)
     for pin in range(8):
@@ -74,22 +75,26 @@ def test_guesses_that_have_all_read_the_record_share_the_last_422s(mode, monkeyp
         assert sorted(pool.map(guess, range(100, 105))) == [410, 410, 410, 422, 422]
 
 
+@pytest.mark.wide
 def test_a_record_that_was_swept_allows_no_more_guesses_than_another():
     send(RIGHT)
     IdempotencyKey.objects.update(sweeps=7)
     assert [send(pin).status_code for pin in range(11)] == [422] * 10 + [410]
 
 
+@pytest.mark.wide
 def test_a_locked_key_tells_the_sender_of_a_form_to_check_first():
     for pin in (RIGHT, *range(10)):
         send(pin)
     assert "may or may not have been processed" in send(RIGHT, Accept="text/html").text
 
 
+@pytest.mark.wide
 def test_corrections_do_not_lock_a_key():
     assert [send(pin).status_code for pin in (*range(12), RIGHT, RIGHT)] == [400] * 12 + [201, 201]
 
 
+@pytest.mark.wide
 def test_a_locked_refusal_cannot_be_corrected(settings):
     settings.ALLOWED_HOSTS = ["*"]
     send(0)
@@ -102,6 +107,7 @@ def book(amount):
     return amount
 
 
+@pytest.mark.wide
 def test_calls_of_a_function_with_other_arguments_do_not_lock_its_key():
     book(100)
     for amount in range(12):
@@ -110,11 +116,13 @@ def test_calls_of_a_function_with_other_arguments_do_not_lock_its_key():
     assert book(100) == 100
 
 
+@pytest.mark.wide
 def test_deliveries_at_another_url_do_not_lock_a_webhook():
     statuses = [send(RIGHT, f"hook?shop={shop}").status_code for shop in [1, *[2] * 12, 1]]
     assert statuses == [201, *[422] * 12, 201]
 
 
+@pytest.mark.wide
 def test_a_retry_at_another_host_is_told_of_the_host_and_to_keep_its_key(settings):
     settings.ALLOWED_HOSTS = ["*"]
     send(RIGHT, Host="api.test")
