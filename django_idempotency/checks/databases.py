@@ -16,7 +16,7 @@ from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.states import IdempotencyMode
 from ..core.wording import advise_to_migrate, in_words, spell_duration
-from ..http.special_cases.forms import polls_on_double_click
+from ..http.plan import expects_double_click
 from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ..storage import inspection
 from ..storage.layouts import is_flat
@@ -194,7 +194,7 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
 
 def _waits_for_lock(policy: ResolvedPolicy) -> bool:
     """Return whether a duplicate waits in one statement. Otherwise it polls."""
-    return policy.mode is not IdempotencyMode.AT_MOST_ONCE and not polls_on_double_click(policy)
+    return policy.mode is not IdempotencyMode.AT_MOST_ONCE and not expects_double_click(policy)
 
 
 def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:

@@ -92,7 +92,7 @@ class AtMostOnceClaim(Claim):
     def keeps_writes_after(self, error: BaseException) -> bool:
         self.transactions.roll_back()
         # Without a write, such a 4xx releases the key, so its exception can go its usual way.
-        return not isinstance(error, CLIENT_ERRORS) or self.writes.outlast_rollback()
+        return not isinstance(error, CLIENT_ERRORS) or self.writes.have_lasting_effect()
 
     def _finish(self, result: HandlerResult) -> None:
         ruling = self.policy.outcomes.rule_on(result.status, result.exception, result.judged_as)
@@ -100,18 +100,18 @@ class AtMostOnceClaim(Claim):
         is_final = ruling.decision is Decision.SEAL and not (result.is_refusal and self.writes.had_operational_error)
         has_crashed = _has_crashed(result)
         may_run_again = ruling.forces_release or result.asks_for_retry or not (has_crashed or result.is_unexplained)
-        if is_final:
+        if is_final:  # such as 201
             self._record(result, is_correctable=False)
-        elif may_run_again and not self.writes.outlast_rollback():
+        elif may_run_again and not self.writes.have_lasting_effect():  # such as 400 before any write
             self._release()
-        elif has_crashed:
+        elif has_crashed:  # such as 500
             self._interrupt(f"the view has failed, and answered with {result.status}")
-        else:
+        else:  # such as 400 after a write
             self._record(result, is_correctable=result.is_refusal)
 
     def _abandon(self, error: BaseException | None) -> None:
         self.transactions.roll_back()
-        if not self._may_have_run or (self._allows_retry(error) and not self.writes.outlast_rollback()):
+        if not self._may_have_run or (self._allows_retry(error) and not self.writes.have_lasting_effect()):
             self._release()
             return
         self._interrupt(f"the view has raised {error_class(error)}" if error else "the view was stopped")

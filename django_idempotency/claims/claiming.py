@@ -484,6 +484,8 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
 def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
     """Check that another request may take over the claim. A claim that was made in ATOMIC mode is never taken over.
 
+    Nor is one of AT_MOST_ONCE mode: once its lease has expired, ``_read_replay`` has raised ``Interrupted`` before.
+
     :raises InProgress: its lease has not expired.
     :raises Held: the claim needs review.
     :raises ImproperlyConfigured: the claim belongs to a caller of this function.

@@ -156,7 +156,7 @@ class TransactionalClaim(Claim):
             except BaseException as error:  # noqa: BLE001 - raised again
                 self._fail_to_seal(error)
         hooks = self.transactions.isolate_hooks()
-        if self._seal_with_commit(response, hooks):
+        if self._try_one_round_trip(response, hooks):
             return
         try:
             self._seal(response, durable=self.block.outermost)
@@ -167,7 +167,7 @@ class TransactionalClaim(Claim):
         except BaseException as error:  # noqa: BLE001 - raised again, unless it has committed
             self._require_committed(error, hooks)
 
-    def _seal_with_commit(self, response: RecordedResponse, hooks: CommitHooks) -> bool:
+    def _try_one_round_trip(self, response: RecordedResponse, hooks: CommitHooks) -> bool:
         """Send seal and COMMIT in one round trip. ``False`` means that nothing has changed: send them separately."""
         if self.policy.body_codec is not None:
             return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
@@ -244,7 +244,7 @@ class TransactionalClaim(Claim):
         rolls_back = self.policy.rollback_on_exception or self.transactions.is_request_atomic(self.store.alias)
         if not rolls_back and self._is_intact():
             return self.writes.find() is not Written.NOTHING
-        if not self.writes.outlast_rollback():
+        if not self.writes.have_lasting_effect():
             return False
         self._undo(error)
         return True

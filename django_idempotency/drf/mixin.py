@@ -1,4 +1,7 @@
-"""``IdempotencyMixin`` validates a view class when it is defined, and guards each request."""
+"""``IdempotencyMixin`` validates a view class when it is defined, and guards each request.
+
+To follow a request, read ``guard.py``, then ``run_once`` in ``http/lifecycle.py``, then its mode in ``claims/``.
+"""
 
 from __future__ import annotations
 

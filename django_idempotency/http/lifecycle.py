@@ -71,7 +71,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
 
     # Claim.
     adapter.prepare_claim(plan, keyed)
-    claim = claim_key(keyed, plan.policy, adapter.transactions, wait=plan.double_click_wait)
+    claim = claim_key(keyed, plan.policy, adapter.transactions, wait=plan.duplicate_wait)
     if isinstance(claim, Replay):
         replayed = plan.replay(claim.response, plan.policy, adapter.request)
         return render_result(replayed, adapter.render, plan.endpoint) if claim.is_of_operation else replayed

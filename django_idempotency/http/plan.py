@@ -14,10 +14,13 @@ from ..conf import current
 from ..core.fingerprint import EventRules
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.scope import endpoint_name
-from ..core.states import RecordedResponse
+from ..core.states import IdempotencyMode, RecordedResponse
+from ..keys import from_form
 from .requests import find_key_header
 from .responses import capture, replay
-from .special_cases.forms import choose_double_click_wait
+
+_DOUBLE_CLICK_WAIT = 5.0
+"""Seconds. The setting MAX_WAIT is meant for locks in the database, and a card payment can take longer."""
 
 
 class Plan(NamedTuple):
@@ -26,7 +29,7 @@ class Plan(NamedTuple):
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
     :param reads_age: a request may say when it was first sent, in a header or by a key that is a UUID of version 7.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
-    :param double_click_wait: the seconds that a duplicate waits for a running request whose claim is committed.
+    :param duplicate_wait: the seconds that a duplicate waits for a running request whose claim is committed.
     :param is_optional: the method is not among those of the policy, and is protected only if its client sends a key.
     """
 
@@ -38,7 +41,7 @@ class Plan(NamedTuple):
     capture: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse]
     replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
     refuses_method: bool = False
-    double_click_wait: float = 0.0
+    duplicate_wait: float = 0.0
     is_optional: bool = False
 
     def applies_to(self, request: HttpRequest) -> bool:
@@ -76,7 +79,7 @@ def plan_for(
             is_webhook=is_webhook,
             capture=capture,
             replay=replay,
-            double_click_wait=choose_double_click_wait(policy, resolved),
+            duplicate_wait=_choose_duplicate_wait(policy, resolved),
             is_optional=is_optional,
         )
         if is_webhook:
@@ -90,3 +93,23 @@ def plan_for(
         if usual:  # Not cached, because a client can invent any number of methods.
             plan = usual._replace(refuses_method=True)
     return plan
+
+
+def _choose_duplicate_wait(declared: IdempotencyPolicy, policy: ResolvedPolicy) -> float:
+    """Return for how many seconds a duplicate polls. In ATOMIC mode, it waits for a lock in the database instead."""
+    if expects_double_click(policy):
+        if declared.max_wait is not None:
+            return declared.max_wait.total_seconds()
+        return max(_DOUBLE_CLICK_WAIT, policy.max_wait.total_seconds())
+    if policy.mode is IdempotencyMode.AT_MOST_ONCE and policy.duplicates_wait is None:
+        return policy.max_wait.total_seconds()
+    return 0.0
+
+
+def expects_double_click(policy: ResolvedPolicy) -> bool:
+    """Return whether a duplicate must poll as a browser's does, which shows a 409, and discards the first response."""
+    if policy.mode is IdempotencyMode.ATOMIC:
+        return False
+    if policy.duplicates_wait is not None:
+        return policy.duplicates_wait
+    return policy.key is from_form

@@ -174,7 +174,7 @@ class Store(Protocol):
         """Record why a claim stays in flight.
 
         :param sweep_after: how long no sweeper takes it over. ``None``: no sweeper does, and it needs review.
-        :param end_lease: the next request with the key may take it over at once.
+        :param end_lease: the next request with the key may take it over at once, or learns that it is interrupted.
         """
         ...
 

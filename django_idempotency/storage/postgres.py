@@ -2,8 +2,10 @@
 
 A claim needs several queries. They are in a function on the server, so that they take one round trip and their plans
 are cached by the server process, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file
-is not edited: the next version of the function is a new file. ``new_connections`` does without them where that is
-faster.
+is not edited: the next version of the function is a new file.
+
+``store_for`` returns the subclass in ``new_connections``. With Django's default ``CONN_MAX_AGE=0``, that subclass
+claims and seals most requests by plain statements, which are faster there, and follow the same steps as the functions.
 
 ``Store`` in ``base`` documents the methods. ``silence`` is the idle timeout of the view's transaction. The SQL
 ``PRIMARY`` identifies the server if its commits wait for a standby, and is added to queries that are sent anyway.

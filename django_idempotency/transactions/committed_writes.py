@@ -25,7 +25,7 @@ _ROLLBACK = "ROLLBACK TO SAVEPOINT idempotency_view"
 
 
 class CommittedWrites(Writes):
-    """Ask ``outlast_rollback()`` once the view's transactions have ended."""
+    """Ask ``have_lasting_effect()`` once the view's transactions have ended."""
 
     had_operational_error = False
     """Whether a query has failed, as in a lock time-out. ``IntegrityError`` and ``DataError`` do not count."""
@@ -66,8 +66,8 @@ class CommittedWrites(Writes):
         finally:
             self._is_executing = False
 
-    def outlast_rollback(self) -> bool:
-        if super().outlast_rollback():
+    def have_lasting_effect(self) -> bool:
+        if super().have_lasting_effect():
             return True
         changed = [each for each, before in self._changed_rows.items() if count_changed_rows(each) > before]
         return not all(self._log_of(each).has_seen_write for each in changed)

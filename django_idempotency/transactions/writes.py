@@ -177,13 +177,13 @@ class Writes(db.TransparentWrapper):
 
     def find(self) -> Written:
         """Return what would stay after a COMMIT. This may send a query."""
-        if self.outlast_rollback():
+        if self.have_lasting_effect():
             return Written.EFFECT
         found = [self._find_in(each) for each in self._find_intact()]
         return max(found, key=lambda each: each.value, default=Written.NOTHING)
 
-    def outlast_rollback(self) -> bool:
-        """Return whether the handler has had an effect outside the transactions."""
+    def have_lasting_effect(self) -> bool:
+        """Return whether the handler has had an effect outside the transactions, which no rollback undoes."""
         self._read()
         outside = [log for connection, log in self._logs.items() if connection not in self._transactions]
         return self._has_other_effect or any(log.changes.effect_table or log.has_called_routine() for log in outside)

@@ -56,10 +56,12 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "at most once: crash": (Edit(AT_MOST_ONCE, "not (has_crashed or result.is_unexplained)", "True"),),
     "at most once: exception": (Edit(AT_MOST_ONCE, "if not self._may_have_run or (", "if True or ("),),
     "at most once: write": (
-        Edit(AT_MOST_ONCE, "may_run_again and not self.writes.outlast_rollback()", "may_run_again"),
+        Edit(AT_MOST_ONCE, "may_run_again and not self.writes.have_lasting_effect()", "may_run_again"),
     ),
     "at most once: kill": (Edit("claims/claiming.py", "if record.is_interrupted:", "if False:"),),
     "at most once: sweep": (Edit("core/states.py", "return self.retention if self.mode", "return 0.0 if self.mode"),),
+    "renamed view": (Edit("http/reading.py", "keyed = under_former_name(keyed, policy)", "pass"),),
+    "limit of 422s": (Edit("claims/claiming.py", "_count_mismatch(record, attempt)", "pass"),),
     "record of a refusal": (Edit("claims/failures.py", "if written is Written.EFFECT:", "if False:"),),
     "write without a statement": (Edit("transactions/writes.py", "if ids <= self._savepoints:", "if True:"),),
     "refused content": (Edit("claims/corrections.py", "if name == REFUSED_BEFORE:", "if False:"),),
@@ -211,6 +213,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 EXPECTED_IN = {
     **{name: "tests/acceptance/scenarios/test_at_most_once.py" for name in PROTECTIONS if "at most once" in name},
     "unknown status in an export": "tests/unit/test_export_charges.py",
+    "renamed view": "tests/integration/http/test_renamed_views.py",
+    "limit of 422s": "tests/integration/http/test_reused_keys.py",
     "record of a refusal": "tests/acceptance/scenarios/test_kept_writes.py",
     "write without a statement": "tests/acceptance/scenarios/test_kept_writes.py",
     "refused content": "tests/acceptance/scenarios/test_corrections.py",

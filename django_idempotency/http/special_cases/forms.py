@@ -1,4 +1,4 @@
-"""What pages with forms need: a second click must wait, and the status of a page does not show its errors."""
+"""Find the errors of the forms on a page, because its status does not show them."""
 
 from __future__ import annotations
 
@@ -10,35 +10,7 @@ from django.forms.formsets import DELETION_FIELD_NAME
 from django.forms.utils import ErrorList
 from django.http import HttpRequest
 
-from ...core.policy import IdempotencyPolicy, ResolvedPolicy
-from ...core.states import IdempotencyMode
 from ...internals.django.responses import has_been_validated
-from ...keys import from_form
-
-_DOUBLE_CLICK_WAIT = 5.0
-"""Seconds. The setting MAX_WAIT is meant for locks in the database, and a card payment can take longer."""
-
-
-def polls_on_double_click(policy: ResolvedPolicy) -> bool:
-    """A browser shows a 409 instead of retrying, and discards the response to the first click.
-
-    In ATOMIC mode, each duplicate waits for a lock in the database instead of polling.
-    """
-    if policy.mode is IdempotencyMode.ATOMIC:
-        return False
-    if policy.duplicates_wait is not None:
-        return policy.duplicates_wait
-    return policy.key is from_form
-
-
-def choose_double_click_wait(declared: IdempotencyPolicy, policy: ResolvedPolicy) -> float:
-    """Return for how many seconds a duplicate polls."""
-    if not polls_on_double_click(policy):
-        waits_as_atomic = policy.mode is IdempotencyMode.AT_MOST_ONCE and policy.duplicates_wait is None
-        return policy.max_wait.total_seconds() if waits_as_atomic else 0.0
-    if declared.max_wait is not None:
-        return declared.max_wait.total_seconds()
-    return max(_DOUBLE_CLICK_WAIT, policy.max_wait.total_seconds())
 
 
 def find_form_errors(request: HttpRequest, context: Any) -> Iterator[bool]:
