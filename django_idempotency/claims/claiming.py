@@ -484,7 +484,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
 def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
     """Check that another request may take over the claim. A claim that was made in ATOMIC mode is never taken over.
 
-    Nor is one of AT_MOST_ONCE mode: once its lease has expired, ``_read_replay`` has raised ``Interrupted`` before.
+    An AT_MOST_ONCE claim never gets here with an expired lease, because ``_read_replay`` raises ``Interrupted``.
 
     :raises InProgress: its lease has not expired.
     :raises Held: the claim needs review.

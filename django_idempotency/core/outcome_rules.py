@@ -8,8 +8,8 @@ cannot roll back, so there a 5xx usually leaves the record interrupted (``claims
 If the status of a response says too little, such as 200 for a form that is shown again with its errors,
 ``http.recording`` gives these rules another status to judge by.
 
-Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses
-the request after a temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation
+Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request
+after a temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation
 (``operations.claim``), if a stale claim has no operation (``recovery.settling``), and if a person decides so
 (``recovery.decisions``). AT_MOST_ONCE mode releases fewer, because its view may have acted.
 

@@ -134,7 +134,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         principal = call_and_rewind(request, view_request, reader.read_principal, policy)
         principal = _recognise_renamed_caller(plan, reader, key, principal) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
-            _warn_if_partner_is_unprotected(plan, reader)
+            _warn_if_client_is_unprotected(plan, reader)
             return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(view_request) is None:
             principal = _require_client(plan, reader)
@@ -176,15 +176,15 @@ def _read_content(policy: ResolvedPolicy, reader: Reader, principal: str | None,
     return reader.read_content(policy, principal)
 
 
-def _names_partners(plan: Plan, reader: Reader) -> bool:
+def _may_name_client(plan: Plan, reader: Reader) -> bool:
     """Return whether a caller without a user may own a key. If the project's scope names none, that is on purpose."""
     return plan.policy.scope in (*GENERIC, by_user_or_session) and not reader.has_scope_hook()
 
 
 def _require_client(plan: Plan, reader: Reader) -> str:
     """Name a caller without a user after its OAuth application or API key."""
-    may_be_partner = _names_partners(plan, reader) and not is_authenticated(reader.view_request)
-    client = reader.name_client() if may_be_partner else None
+    may_be_client = _may_name_client(plan, reader) and not is_authenticated(reader.view_request)
+    client = reader.name_client() if may_be_client else None
     if client is None:
         raise AnonymousScope
     if plan.policy.scope is by_user_or_session and not name_application(reader.view_request):
@@ -198,8 +198,8 @@ def _require_client(plan: Plan, reader: Reader) -> str:
     return client
 
 
-def _warn_if_partner_is_unprotected(plan: Plan, reader: Reader) -> None:
-    if _names_partners(plan, reader) and name_application(reader.view_request):
+def _warn_if_client_is_unprotected(plan: Plan, reader: Reader) -> None:
+    if _may_name_client(plan, reader) and name_application(reader.view_request):
         warn_once(
             plan.endpoint,
             "%s ignores the idempotency key of a caller with OAuth client credentials, so each retry runs again. Set "
