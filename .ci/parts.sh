@@ -1,13 +1,15 @@
 # Each function `part_NAME` is a part of .ci/run, and a job on GitHub. It runs in a subshell of its own.
 # Tests on a server wait for locks and for other processes, so three processes (-n3) share two cores.
 
-# The parts that repeat `thorough` on another database or version. Without --all, they run only what that can change,
-# and the upgrade cases run once for each database: on PostgreSQL, in `thorough`.
+# Some parts repeat `thorough` on another database or version. Without --all, they run only what that can change, and
+# the upgrade cases run once for each database: on PostgreSQL, in `thorough`.
 if $everything; then
+    THOROUGH=(--tier=thorough --cov)
     REPEATED=(-q --tier=wide)
     UPGRADES_AGAIN=()
 else
-    REPEATED=(-q --tier=wide --narrow)
+    THOROUGH=(--tier=thorough --narrow=wide)
+    REPEATED=(-q --tier=wide --narrow=quick)
     UPGRADES_AGAIN=(--ignore=tests/releases/upgrade)
 fi
 
@@ -30,25 +32,30 @@ part_readme() {
     IDEMPOTENCY_POSTGRES=15 bash -c "$command"
 }
 
-# The linters, the public API, the documentation and the built package. The soak mostly waits, so it runs beside them.
-part_lint_and_soak() {
+# The linters, the public API, the documentation and the built package.
+part_lint() {
+    install_project
+    tox run-parallel --parallel=3 --parallel-no-spinner -e lint,docs,dist
+}
+
+part_soak() { # only with --all
     install_project
     install_clusters
     install_redis
     trap keep_soak_logs EXIT
-    tox run-parallel --parallel=3 --parallel-no-spinner -e soak,lint,docs,dist
+    tox run -e soak
 }
 
 # Common stacks, a shop of django-oscar, real tracers, the oldest stripe, dj-stripe and django-celery-beat.
 # Each has one process, and often waits.
-part_other_packages() {
+part_other_packages() { # only with --all
     install_project
     install_redis
     tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
-# The same with and without --all, so that each run has the tests that tests.programs.protections relies on.
+# Without --all, beyond the tier `wide` only the core, and the tests that tests.programs.protections relies on.
 part_thorough() {
     install_project
     install_python 3.14
@@ -58,12 +65,12 @@ part_thorough() {
     install_promtool
     install_packages gettext
     start_brokers
-    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" --tier=thorough --cov
+    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" "${THOROUGH[@]}"
 }
 
 # Claims and seals with plain statements, on Django 6.0. `thorough` and `oldest` use the SQL functions.
 # The workers of the upgrade tests choose their path by themselves, so they would only repeat `thorough`.
-part_plain() {
+part_plain() { # only with --all
     install_project
     install_python 3.14
     IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "$(durations)" "${DATABASE_TESTS[@]}" \

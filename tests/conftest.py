@@ -24,6 +24,7 @@ from django.db.models import QuerySet
 from django.utils import translation
 
 from example_project.demo.postgres import ON_SQLITE
+from tests.programs.protections import NOTICED_LATER
 from tests.support.databases import claim_paths
 from tests.support.databases.vendors import DATABASE
 from tests.support.repository.tiers import DATABASE_PATHS, TIERS
@@ -58,7 +59,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--tier", choices=TIERS, help="how much to test: quick by default, wide for the paths that you name"
     )
     parser.addoption(
-        "--narrow", action="store_true", help="beyond the tier quick, test only what a database or a version can change"
+        "--narrow", choices=TIERS, help="beyond this tier, test only the core: what a database or a version can change"
     )
 
 
@@ -145,9 +146,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def is_in_narrow_run(item: pytest.Item) -> bool:
-    is_quick = not any(item.get_closest_marker(tier) for tier in TIERS[1:])
+    later = TIERS[TIERS.index(item.config.getoption("narrow")) + 1 :]
+    is_later = tier_of(item.path.parent) in later or any(item.get_closest_marker(tier) for tier in later)
     is_listed = any(item.path.is_relative_to(item.config.rootpath / path) for path in DATABASE_PATHS)
-    return is_quick or is_listed or item.get_closest_marker("mariadb") is not None
+    guards_protection = any(item.name.startswith(test.name) for test in NOTICED_LATER.values())
+    return not is_later or is_listed or guards_protection or item.get_closest_marker("mariadb") is not None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -12,6 +12,9 @@ on:
 permissions:
   contents: read
 
+env:
+  ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
+
 jobs:
   readme:
     name: README, Python ${{ matrix.python }}
@@ -39,7 +42,7 @@ jobs:
       - id: list
         shell: bash # with pipefail
         run: |
-          parts=$(.ci/run --list | jq --raw-input --null-input --compact-output '[inputs]')
+          parts=$(.ci/run $ALL --list | jq --raw-input --null-input --compact-output '[inputs]')
           echo "parts=$parts" >> "$GITHUB_OUTPUT"
 
   part:
@@ -64,7 +67,6 @@ jobs:
       - run: .ci/fetch-conformance /tmp/conformance
       - run: .ci/run $ALL ${{ matrix.part }}
         env:
-          ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
           CONFORMANCE_DATA: /tmp/conformance
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v4

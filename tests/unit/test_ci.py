@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.programs.protections import EXPECTED_IN, PROTECTIONS
+from tests.programs.protections import EXPECTED_IN, NOTICED_LATER, PROTECTIONS
 from tests.support.databases import claim_paths
 from tests.support.repository.releases import ROOT
 from tests.support.repository.tiers import DATABASE_PATHS
@@ -18,6 +18,9 @@ PARTS = """
 part_first() { export LEFT_BEHIND=yes; echo "=== 3 passed, 1 xfailed in 0.1s ==="; }
 part_second() { trap true EXIT; %s; echo "went on"; }
 part_third() { test -z "${LEFT_BEHIND:-}"; echo "5 passed in 0.2s"; }
+part_slow() { # only with --all
+    true
+}
 fail_in_the_middle() { false; true; }
 """
 
@@ -69,6 +72,10 @@ def test_ci_runs_only_the_named_part(run):
     assert (finished.returncode, read_results(finished)) == (0, {"second": "passed"})
 
 
+def test_all_adds_the_parts_that_the_shorter_run_leaves_out(run):
+    assert [*read_results(run("--all"))] == ["first", "second", "third", "slow"]
+
+
 def test_an_unknown_part_is_refused_before_any_part_runs(run):
     finished = run("first", "fourth")
     assert (finished.returncode, finished.stdout) == (2, "")
@@ -91,14 +98,24 @@ def read_options(scripts, part, *, everything):
     )
 
 
-def test_the_shorter_run_leaves_out_no_test_that_notices_a_missing_protection(scripts):
-    assert read_options(scripts, "thorough", everything=False) == ["-q", "-n3", "--tier=thorough", "--cov"]
+def test_only_the_shorter_run_narrows_the_tier_thorough(scripts):
+    assert read_options(scripts, "thorough", everything=False) == ["-q", "-n3", "--tier=thorough", "--narrow=wide"]
+    assert read_options(scripts, "thorough", everything=True) == ["-q", "-n3", "--tier=thorough", "--cov"]
+
+
+def test_the_shorter_run_keeps_each_test_that_notices_a_missing_protection():
+    pytest.importorskip("stripe", reason="needs the extra test-thorough")
+    files = {test.file for test in NOTICED_LATER.values()}
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--tier=thorough", "--narrow=wide", *files]
+    collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert [test.name for test in NOTICED_LATER.values() if test.name not in collected] == []
+    assert "deselected" in collected
 
 
 @pytest.mark.parametrize("part", ["plain", "oldest"])
 def test_only_the_shorter_run_narrows_the_tier_wide(scripts, part):
-    assert {"--tier=wide", "--narrow"} <= set(read_options(scripts, part, everything=False))
-    assert {"--tier=wide", "--narrow"} & set(read_options(scripts, part, everything=True)) == {"--tier=wide"}
+    assert {"--tier=wide", "--narrow=quick"} <= set(read_options(scripts, part, everything=False))
+    assert {"--tier=wide", "--narrow=quick"} & set(read_options(scripts, part, everything=True)) == {"--tier=wide"}
 
 
 def test_each_folder_of_the_narrow_run_has_tests():
