@@ -23,6 +23,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
 from django_idempotency.operations import operation
 from django_idempotency.outbox import send_at_once
+from django_idempotency.outbox.deferring import DeferredTasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -40,8 +41,17 @@ WAYS = {
 
 
 @pytest.fixture
-def shop(celery_shop):
-    return celery_shop
+def shop(celery_shop, monkeypatch):
+    """Also checks that each claim which has deferred a task settles it."""
+    claims, begin = [], DeferredTasks.__init__
+
+    def note_claim(tasks, claim):
+        claims.append(claim)
+        begin(tasks, claim)
+
+    monkeypatch.setattr(DeferredTasks, "__init__", note_claim)
+    yield celery_shop
+    assert not any(claim.transactions.deferred for claim in claims)
 
 
 def sent_in_view(shop, act, **options):
