@@ -75,8 +75,8 @@ def names_tests(config: pytest.Config) -> bool:
     return bool(config.args != config.getini("testpaths"))
 
 
-def later_tiers(config: pytest.Config) -> tuple[str, ...]:
-    return TIERS[TIERS.index(config.getoption("tier")) + 1 :]
+def later_tiers(config: pytest.Config, option: str = "tier") -> tuple[str, ...]:
+    return TIERS[TIERS.index(config.getoption(option)) + 1 :]
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
@@ -146,7 +146,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def is_in_narrow_run(item: pytest.Item) -> bool:
-    later = TIERS[TIERS.index(item.config.getoption("narrow")) + 1 :]
+    later = later_tiers(item.config, "narrow")
     is_later = tier_of(item.path.parent) in later or any(item.get_closest_marker(tier) for tier in later)
     is_listed = any(item.path.is_relative_to(item.config.rootpath / path) for path in DATABASE_PATHS)
     guards_protection = any(item.name.startswith(test.name) for test in NOTICED_LATER.values())
