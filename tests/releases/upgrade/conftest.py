@@ -101,6 +101,11 @@ def from_format_8(release, folder):
 
 
 @pytest.fixture(scope="module")
+def from_format_9(release, folder):
+    yield from _deploy_beside(release(9), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(scope="module")
 def from_latest_release(release, folder):
     yield from _deploy_beside(release("latest"), folder, [*cases.FUNCTIONS, "typed"])
 

@@ -19,6 +19,7 @@ RELEASES = {
     "0.8.0": "684372d42b3e6529e33bfa8d59d28f2a143f4480",
     "0.9.0": "a2398300636feaf6c3ecfdd357d68141607945b9",
     "1.0.0": "b4daebd75b03e2d19bbfb6c5b80f534b859e5cc2",
+    "2.0.0": "e5981286315971cb6678a97188ba8e317987973a",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -33,6 +34,7 @@ FORMATS = {
     6: RELEASES["0.5.0"],
     7: "e78c7191984999433ce4ad11d44a5988a4ac032a",  # It comes before 0.6.0, and reports the version 0.5.0.
     8: RELEASES["1.0.0"],
+    9: RELEASES["2.0.0"],
 }
 
 
