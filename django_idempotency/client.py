@@ -21,7 +21,7 @@ from httpx_retries import Retry
 from .core.keys import check_sent_key, parse_key
 from .internals.httpx import can_repeat_body, find_retried_request
 
-__all__ = ["keyed"]
+__all__ = ["is_stuck", "keyed"]
 
 logger = logging.getLogger("django_idempotency")
 
@@ -106,8 +106,8 @@ def keyed(
 ) -> dict[str, Any]:
     """Return the arguments that make ``httpx_retries.retry_request`` repeat a request under ``key``.
 
-    It repeats POST, PUT, PATCH and DELETE, unless the body can be read only once. It stops at the problem
-    ``interrupted``, a 500. Keep the key then, and replace it only once you know that the request had no effect.
+    It repeats POST, PUT, PATCH and DELETE, unless the body can be read only once. It never replaces the key, so
+    ask :func:`is_stuck` whether its last response calls for a new one.
 
     :param key: the key of the intent, such as a column of its row. A key that is made for this call protects nothing.
     :param headers: other headers of the request.
@@ -128,3 +128,15 @@ def keyed(
     )
     others = {name: value for name, value in (headers or {}).items() if name.lower() != "idempotency-key"}
     return {"headers": {**others, "Idempotency-Key": f"{key}"}, "extensions": {"retry": retry}}
+
+
+def is_stuck(response: Response) -> bool:
+    """Return whether the key gets this error for good, although the request may have acted, or could succeed now.
+
+    That is the problem ``interrupted`` or ``key-locked``, or a replayed 401, 403, 404 or 429. Keep the key then, and
+    replace it only once you know that the request had no effect.
+    """
+    if "Idempotent-Replayed" in response.headers:
+        return response.status_code in (401, 403, 404, 429)
+    is_problem = response.headers.get("Content-Type") == "application/problem+json"
+    return is_problem and str(response.json().get("type")).endswith(("interrupted", "key-locked"))

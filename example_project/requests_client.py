@@ -37,6 +37,14 @@ def request(
         backoff = min(2 * backoff, 8)
 
 
+def is_stuck(response: requests.Response) -> bool:
+    """Return whether the key gets this error for good. Replace it only once you know that the request had no effect."""
+    if "Idempotent-Replayed" in response.headers:
+        return response.status_code in (401, 403, 404, 429)
+    is_problem = response.headers.get("Content-Type") == "application/problem+json"
+    return is_problem and str(response.json().get("type")).endswith(("interrupted", "key-locked"))
+
+
 def _is_final(response: requests.Response) -> bool:
     status, headers = response.status_code, response.headers
     if status not in RETRIED or "Idempotent-Replayed" in headers:

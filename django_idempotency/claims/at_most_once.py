@@ -1,66 +1,65 @@
 """AT_MOST_ONCE mode: the claim commits first, the view runs as it does without a key, and the seal follows.
 
-Nothing can be rolled back, and the view may have called another system. So once it has begun, it runs again only if it
-has refused the request, or asked for a retry, and has written nothing. After any other failure, and after a kill, the
-claim stays until its retention ends. It is then *interrupted*: a retry gets an error, and no sweeper takes it over.
+Nothing can be rolled back, and the view may have called another system. So once it has begun, the same request never
+runs again. A success or a refusal is recorded. After any other end, and after a kill, the claim stays until its
+retention ends. It is then *interrupted*: a retry gets an error, and no sweeper takes it over.
 
-An outside call before a response that releases the key is repeated by the retry, as it is without a key.
-
-With ATOMIC_REQUESTS, the claim commits what ran before the view, such as the authentication. The view gets a new
-transaction, with what the authentication has chosen by ``SET LOCAL``. It ends before the response is rendered, as it
-does without a key.
+With ATOMIC_REQUESTS, the claim must not cut the request's transaction in two. If that has only read, the claim commits
+it, and the view gets a new one. Otherwise, ``claim_key`` claims on a second connection. Either way, the transaction
+ends before the response is rendered, as it does without a key.
 """
 
 from __future__ import annotations
 
 import logging
 
-from django.db import Error as DatabaseFailure, connections, transaction
+from django.db import Error as DatabaseFailure, transaction
 
 from ..core.causes import Cause, Reason
 from ..core.errors import (
     IdempotencyError,
+    InProgress,
     Interrupted,
     LeaseLost,
     StoreUnavailable,
     fails_whole_request,
     without_arguments,
 )
-from ..core.outcome_rules import Decision, declared_status
+from ..core.outcome_rules import PRECONDITION_STATUSES, Decision, has_status
 from ..core.request_outcomes import RequestOutcome
-from ..core.states import ClaimAnswer, RecordedResponse
+from ..core.scope import endpoint_of
+from ..core.states import ClaimAnswer, Record
 from ..failpoints import hit_failpoint
 from ..storage.standbys import require_replicated
-from ..transactions.committed_writes import CommittedWrites
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import error_class
-from ..transactions.local_settings import Values, write_values
 from . import corrections
-from .claim import CLIENT_ERRORS, Claim, HandlerResult
+from .claim import Claim, HandlerResult
 from .leased import commit_before_claim, release_committed
 
 logger = logging.getLogger("django_idempotency")
+
+_FAILURES = frozenset({408, *range(500, 600)})
+"""A view has the whole request, so its 408 tells of a call to another system, as a 504 does."""
 
 
 class AtMostOnceClaim(Claim):
     wraps_handler = False
     after_lost_seal = "its client gets the response all the same"
 
-    writes: CommittedWrites
+    _is_given_up = False
+    """Whether the attempt has ended before its view."""
 
-    _may_have_run = True
-    """False if the attempt was given up before its view."""
-
-    _settings: dict[str, Values] | None = None
-    """What was set in the transactions of ATOMIC_REQUESTS before the claim. Without it, a tenant could see too much."""
+    _has_replaced_refusal = False
+    """If so, the claim is all that keeps the refused request from running again."""
 
     def try_claim(self) -> ClaimAnswer:
-        if self._settings is None:
-            self._settings = self.transactions.read_settings()
         commit_before_claim(self)
         return self.store.claim_committed(self.row)
 
     def begin(self) -> None:
+        if self.corrected is not None:
+            self._replace(self.corrected)
         self.guards.remove(has_failed=False)
         self.start_renewal()
         try:
@@ -69,13 +68,19 @@ class AtMostOnceClaim(Claim):
             raise StoreUnavailable(str(error.__cause__)) from error
         self.transactions.open()
         if self.transactions.blocks:  # those of ATOMIC_REQUESTS
-            for alias, values in (self._settings or {}).items():
-                write_values(connections[alias], values)
             self.transactions.reopen()
-        self.writes = CommittedWrites()
+
+    def _replace(self, refusal: Record) -> None:
+        """From now on, every request under the key meets this claim, also when the refusal would have expired."""
+        try:
+            with transaction.atomic(using=self.store.alias):
+                corrections.take_place(self, refusal)
+        except LeaseLost:
+            raise InProgress from None  # The refusal has just expired, so the retry finds a free key.
+        self._has_replaced_refusal = True
 
     def give_up(self, error: BaseException) -> None:
-        self._may_have_run = False
+        self._is_given_up = True
         super().give_up(error)
 
     def release(self) -> bool:
@@ -83,55 +88,37 @@ class AtMostOnceClaim(Claim):
 
     def before_rendering(self) -> None:
         """End the transactions of ATOMIC_REQUESTS, as Django does at this point."""
-        self.writes.enter_handler()  # What its on_commit hooks do is the work of the view.
-        try:
-            self.transactions.commit()
-        finally:
-            self.writes.leave_handler()
+        self.transactions.commit()
 
-    def keeps_writes_after(self, error: BaseException) -> bool:
+    def keeps_writes_after(self, error: BaseException) -> bool:  # noqa: ARG002
         self.transactions.roll_back()
-        # Without a write, such a 4xx releases the key, so its exception can go its usual way.
-        return not isinstance(error, CLIENT_ERRORS) or self.writes.have_lasting_effect()
+        return True
 
     def _finish(self, result: HandlerResult) -> None:
-        ruling = self.policy.outcomes.rule_on(result.status, result.exception, result.judged_as)
-        # As in the other modes, an error such as 409 is not final if a failed query may have caused it.
-        is_final = ruling.decision is Decision.SEAL and not (result.is_refusal and self.writes.had_operational_error)
-        has_crashed = _has_crashed(result)
-        may_run_again = ruling.forces_release or result.asks_for_retry or not (has_crashed or result.is_unexplained)
-        if is_final:  # such as 201
+        status, exception = result.status, result.exception
+        if self.policy.outcomes.decision(status, exception, result.judged_as) is Decision.SEAL:  # such as 201 or 402
             self._record(result, is_correctable=False)
-        elif may_run_again and not self.writes.have_lasting_effect():  # such as 400 before any write
-            self._release()
-        elif has_crashed:  # such as 500
-            self._interrupt(f"the view has failed, and answered with {result.status}")
-        else:  # such as 400 after a write
+        elif has_status(_FAILURES, status, exception) or (exception is not None and not result.is_refusal):
+            raised = "" if exception is None else f" to {error_class(exception)}"
+            self._interrupt(f"the view has failed, and answered{raised} with {status}")
+        else:  # such as 400
             self._record(result, is_correctable=result.is_refusal)
 
     def _abandon(self, error: BaseException | None) -> None:
         self.transactions.roll_back()
-        if not self._may_have_run or (self._allows_retry(error) and not self.writes.have_lasting_effect()):
+        if self._is_given_up and not self._has_replaced_refusal:
             self._release()
             return
         self._interrupt(f"the view has raised {error_class(error)}" if error else "the view was stopped")
         if fails_whole_request(error):  # Its text would say that nothing was kept, or ask for a retry.
             raise Interrupted from error
 
-    def _allows_retry(self, error: BaseException | None) -> bool:
-        """Return whether an exception that leaves the view releases the key, provided that nothing was written."""
-        if isinstance(error, CLIENT_ERRORS):
-            return True
-        if isinstance(error, IdempotencyError) and error.retry_after is not None:  # from a function under @once
-            return True
-        return isinstance(error, Exception) and self.policy.outcomes.rule_on(500, error, None).forces_release
-
     def _release(self) -> None:
-        hit_failpoint("before_release")
+        if self.corrected:
+            self.row = corrections.place_beside(self.row)  # A rollback has taken back what take_place() has done.
         if self.release():
             logger.info("%s is released.", self.row.id)
             self.ended = RequestOutcome.RELEASED
-        hit_failpoint("after_release")
 
     def _interrupt(self, why: str) -> None:
         """End the lease, so that a retry need not wait for its answer. Reporting the failure is up to the project."""
@@ -144,14 +131,15 @@ class AtMostOnceClaim(Claim):
             )
         except DatabaseFailure:
             self.end_lease_later()
-        logger.warning("%s is interrupted: %s.", row.id, why)
+        logger.warning("%s of %s is interrupted: %s.", row.id, endpoint_of(row.scope), why)
 
     def _record(self, result: HandlerResult, *, is_correctable: bool) -> None:
         """The view has acted, so its client gets the response even if this fails. Only a retry is left in doubt."""
         try:
             response = result.record()
             if is_correctable:
-                response = corrections.note_correctable(response, self)
+                is_precondition = has_status(PRECONDITION_STATUSES, result.status, result.exception)
+                response = corrections.note_correctable(response, self, by_precondition=is_precondition)
         except Exception as error:
             self._fail_to_record(error)
             if result.is_stream:  # It may have lost its first chunks.
@@ -160,8 +148,9 @@ class AtMostOnceClaim(Claim):
             return
         hit_failpoint("before_seal")
         self.stop_renewal()
+        durable = not self.connection.in_atomic_block
         try:
-            repeat_if_broken(self.connection, lambda: self._seal_alone(response))
+            repeat_if_broken(self.connection, lambda: self._seal(response, durable=durable))  # even after the lease
         except LeaseLost:
             pass  # A person has decided, or a first try has sealed it and lost its connection.
         except Exception as error:  # noqa: BLE001 - logged
@@ -174,25 +163,3 @@ class AtMostOnceClaim(Claim):
         # Without the traceback, whose variables have the body.
         logger.error("%s: its response could not be recorded: %s.", self.row.id, error_class(without_arguments(error)))
         self._interrupt(f"the view has answered, and recording that has raised {error_class(error)}")
-
-    def _seal_alone(self, response: RecordedResponse) -> None:
-        """Seal in a transaction of its own, even after the lease, unless the claim has another owner by now."""
-        durable = not self.connection.in_atomic_block
-        if self.corrected is None:
-            self._seal(response, durable=durable)
-            return
-        beside = self.row
-        try:
-            with transaction.atomic(using=self.store.alias):
-                corrections.take_place(self, self.corrected)
-                self._seal(response, durable=durable)
-        except BaseException:
-            self.row = beside  # The rollback has taken back what take_place() has done.
-            raise
-
-
-def _has_crashed(result: HandlerResult) -> bool:
-    """An exception handler may send a crash with any status. Some projects send every error with 200."""
-    if result.status >= 500 or (declared_status(result.exception) or 0) >= 500:
-        return True
-    return result.exception is not None and not result.is_refusal

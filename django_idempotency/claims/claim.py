@@ -20,6 +20,7 @@ from uuid import UUID
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import Http404
 from django.http.multipartparser import MultiPartParserError
 
@@ -83,8 +84,6 @@ class HandlerResult(NamedTuple):
     :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
-    :param is_unexplained: the exception has no status of a refusal, so it may be a crash that a handler sends as a 4xx.
-    :param asks_for_retry: the response is a 503 with ``Retry-After``.
     :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
     """
 
@@ -95,8 +94,6 @@ class HandlerResult(NamedTuple):
     discard: Callable[[], None] = lambda: None
     may_have_saved: bool = False
     is_refusal: bool = False
-    is_unexplained: bool = False
-    asks_for_retry: bool = False
     is_stream: bool = False
 
 
@@ -152,10 +149,13 @@ class Claim:
     """If this claim has set it, the time after which the database ends a transaction that sends no statement."""
 
     writes: Writes | None = None
-    """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
+    """What the handler has written. None where it runs outside the claim's transaction, as in PHASED mode."""
 
     corrector: tuple[object, ...] = ()
     """The request's tenancy and address, set by ``claim_key``. A request that corrects this one must repeat them."""
+
+    precondition: tuple[str | None, ...] = ()
+    """The request's headers such as ``If-Match``, set by ``claim_key``. The fingerprint does not cover them."""
 
     corrected: Record | None = None
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
@@ -214,7 +214,7 @@ class Claim:
         self.close_generators(error)
 
     def keeps_writes_after(self, error: BaseException) -> bool:  # noqa: ARG002
-        """Return whether the view has made writes that must stay if Django turns ``error`` into a 4xx."""
+        """Return whether the view may have had an effect that stays if Django turns ``error`` into a 4xx."""
         return False
 
     def before_rendering(self) -> None:
@@ -265,6 +265,11 @@ class Claim:
             renewal.end_later(self.store.alias, self.row.id, self.row.owner_token)
 
     # All modes share these.
+
+    def move_to(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions) -> None:
+        """Go on with the request's own connection, after claiming on another one."""
+        self.connection, self.transactions = connection, transactions
+        self.guards = ConnectionGuards(connection, transactions, self.row.scope)
 
     def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open.
@@ -327,7 +332,7 @@ class Claim:
     def abandon(self, error: BaseException | None = None) -> None:
         """Roll back, and release the key unless an operation has begun under it.
 
-        In AT_MOST_ONCE mode, the record usually stays and is interrupted, because the view may have acted.
+        In AT_MOST_ONCE mode, the record stays and is interrupted, because the view may have acted.
 
         :param error: the exception that left the view.
         :raises IdempotencyError: send this error instead.

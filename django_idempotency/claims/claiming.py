@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 from math import ceil
 from time import sleep
@@ -49,7 +50,7 @@ from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
-from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections
+from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections, replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_used
@@ -85,10 +86,26 @@ def claim_key(
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
     alias = database_for(policy, request.scope)
+    if policy.mode is not IdempotencyMode.AT_MOST_ONCE or not transactions.must_stay_open(alias):
+        return _claim_key_on(alias, request, policy, transactions, wait)
+    connection = connections[alias]
+    with replaced_connection(alias) if transactions.is_request_atomic(alias) else nullcontext():
+        claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
+        if isinstance(claim, Replay):
+            return claim
+        claim.move_to(connection, transactions)
+    transactions.open()
+    return claim
+
+
+def _claim_key_on(
+    alias: str, request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions, wait: float
+) -> Replay | Claim:
     row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
     attempt.corrector = corrections.describe_corrector(request)
+    attempt.precondition = corrections.read_precondition(request)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
         attempt.guards.prevent_reconnects()
@@ -234,7 +251,8 @@ def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> boo
         return False
     if _is_locked(record):
         return False
-    return not any(_may_be_same_request(refused, attempt, request) for refused in corrections.list_refused(record))
+    refused = corrections.list_repeatable(record, attempt)
+    return not any(_may_be_same_request(each, attempt, request) for each in refused)
 
 
 def _may_be_same_request(refused: Record, attempt: Claim, request: KeyedRequest) -> bool:
@@ -309,7 +327,7 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> Clai
     for _ in range(ceil(wait / _POLL_INTERVAL)):
         if answer.record is None or not _is_running(answer.record):
             break
-        _check_same_request(answer.record, attempt, request)
+        _check_running(answer.record, attempt, request)
         sleep(_POLL_INTERVAL)
         answer = attempt.try_claim()
     return answer
@@ -427,7 +445,10 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         raise Interrupted
     if _is_locked(record):
         raise KeyLocked
-    if record.response is not None and record.missing_secret:
+    if record.response is None:
+        _check_running(record, attempt, request)
+        return None
+    if record.missing_secret:
         # Not 503: the client would retry until the record has expired, and the request would run again.
         logger.error("%s cannot be replayed: %s.", record.id, record.missing_secret)
         return Replay(record.response)
@@ -436,11 +457,9 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     except KeyReused:
         # The payload of a webhook is not compared, so nothing can be guessed. A 410 could end its deliveries.
         is_webhook = isinstance(attempt.policy.fingerprint, EventRules)
-        if record.response is not None and not is_of_function(record.scope) and not is_webhook:
+        if not is_of_function(record.scope) and not is_webhook:
             _count_mismatch(record, attempt)
         raise
-    if record.response is None:
-        return None
     if record.fingerprint_scheme == SCHEME_OF_FORMAT_1:
         return Replay(_note_packing(record.response, attempt.policy))
     response = record.response
@@ -471,6 +490,15 @@ def _count_mismatch(record: Record, attempt: Claim) -> None:
 def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
     """Return the response as it would be stored now. Format 1 did not note that a codec had packed the body."""
     return replace(response, headers=(*response.headers, PACKED)) if policy.body_codec else response
+
+
+def _check_running(record: Record, attempt: Claim, request: KeyedRequest) -> None:
+    """:raises KeyReused: the claim belongs to another request, and its end cannot change that answer.
+
+    In AT_MOST_ONCE mode it can. The claim may be the correction of this very request, or may end as interrupted.
+    """
+    if record.mode is not IdempotencyMode.AT_MOST_ONCE:
+        _check_same_request(record, attempt, request)
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:

@@ -1,13 +1,15 @@
 """Let a client correct a refused request, and send it again under the same key.
 
-A 400 usually releases the key. But if the view wrote something before it refused, its response is recorded, so that a
-retry does not repeat those writes. The client may then fix its input and keep its key. That request is a *correction*.
+A 400 usually releases the key. But if the view wrote something before it refused, or runs in AT_MOST_ONCE mode, its
+response is recorded, so that a retry does not act again. The client may then fix its input and keep its key. That
+request is a *correction*.
 
-The refusal must stay if the correction crashes or is released. So the correction claims a second record id, for which
-its own duplicates wait, and replaces the refusal only in the transaction of its seal.
+The refusal must stay if the correction is rolled back. So the correction claims a second record id, for which its own
+duplicates wait, and replaces the refusal only in the transaction of its seal. In AT_MOST_ONCE mode, nothing is rolled
+back, so it replaces the refusal before its view runs.
 
 The refusal is stored with headers that are never sent (``core.headers``). One has a hash of the tenancy and the address
-that a correction must have too. The others have the fingerprints of earlier refused requests under the key.
+that a correction must have too. The others describe the earlier refused requests under the key.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from hashlib import sha256
 
 from ..core.errors import LeaseLost
 from ..core.fingerprint import is_part_of_address
-from ..core.headers import CORRECTABLE, REFUSED_BEFORE
+from ..core.headers import CORRECTABLE, REFUSED_BEFORE, REFUSED_IF
 from ..core.keys import framed_digest, record_id, uuid8
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimRow, Record, RecordedResponse
@@ -28,14 +30,31 @@ from .keyed_request import KeyedRequest
 MOST_CORRECTIONS = 100
 """Each refused correction adds its fingerprint to the record. After so many, the client needs a new key."""
 
+_PRECONDITIONS = ("HTTP_IF_MATCH", "HTTP_IF_NONE_MATCH", "HTTP_IF_UNMODIFIED_SINCE")
 
-def note_correctable(response: RecordedResponse, claim: Claim) -> RecordedResponse:
-    """Return the refusal with its notes. After too many corrections it gets none, so it cannot be corrected again."""
-    earlier = [] if claim.corrected is None else [*list_refused(claim.corrected)]
+_ANY = "*"
+"""Stands for the precondition of a request that was refused for another reason, and that no other header corrects."""
+
+
+def note_correctable(response: RecordedResponse, claim: Claim, *, by_precondition: bool = False) -> RecordedResponse:
+    """Return the refusal with its notes. After too many corrections it gets none, so it cannot be corrected again.
+
+    :param by_precondition: the refusal asks for another precondition, so the same content may run with one.
+    """
+    earlier = [] if claim.corrected is None else [*_list_refused(claim.corrected)]
     if len(earlier) >= MOST_CORRECTIONS:
         return response
-    notes = [(REFUSED_BEFORE, f"{each.fingerprint_scheme} {each.fingerprint.hex()}") for each in earlier]
-    return replace(response, headers=(*response.headers, (CORRECTABLE, _hash_corrector(claim)), *notes))
+    notes = [(CORRECTABLE, _hash(claim.corrector))]
+    notes += [(REFUSED_BEFORE, f"{each.fingerprint_scheme} {each.fingerprint.hex()}") for each, _ in earlier]
+    preconditions = [_hash(claim.precondition) if by_precondition else _ANY, *(each for _, each in earlier)]
+    if set(preconditions) != {_ANY}:
+        notes.append((REFUSED_IF, " ".join(preconditions)))
+    return replace(response, headers=(*response.headers, *notes))
+
+
+def read_precondition(request: KeyedRequest) -> tuple[str | None, ...]:
+    headers = getattr(request.origin, "META", {})  # A function has none.
+    return tuple(map(headers.get, _PRECONDITIONS))
 
 
 def describe_corrector(request: KeyedRequest) -> tuple[object, ...]:
@@ -46,20 +65,29 @@ def describe_corrector(request: KeyedRequest) -> tuple[object, ...]:
 
 def may_correct(record: Record, claim: Claim) -> bool:
     notes = dict(record.response.headers) if record.response else {}
-    return CORRECTABLE in notes and notes[CORRECTABLE] == _hash_corrector(claim)
+    return CORRECTABLE in notes and notes[CORRECTABLE] == _hash(claim.corrector)
 
 
-def _hash_corrector(claim: Claim) -> str:
-    return sha256(ascii(claim.corrector).encode()).hexdigest()
+def _hash(values: tuple[object, ...]) -> str:
+    return sha256(ascii(values).encode()).hexdigest()
 
 
-def list_refused(record: Record) -> Iterator[Record]:
-    """Yield the record with the fingerprint of each request that has written under its key."""
-    yield record
-    for name, value in record.response.headers if record.response else ():
+def list_repeatable(record: Record, claim: Claim) -> list[Record]:
+    """Return the refused requests that the claim would repeat if it had their content."""
+    sent = _hash(claim.precondition)
+    return [refused for refused, precondition in _list_refused(record) if precondition in (_ANY, sent)]
+
+
+def _list_refused(record: Record) -> Iterator[tuple[Record, str]]:
+    """Yield the record with the fingerprint of each request that has run under its key, and its precondition."""
+    notes = record.response.headers if record.response else ()
+    preconditions = iter(dict(notes).get(REFUSED_IF, "").split())
+    yield record, next(preconditions, _ANY)
+    for name, value in notes:
         if name == REFUSED_BEFORE:
             scheme, digest = value.split()
-            yield replace(record, fingerprint_scheme=int(scheme), fingerprint=bytes.fromhex(digest))
+            earlier = replace(record, fingerprint_scheme=int(scheme), fingerprint=bytes.fromhex(digest))
+            yield earlier, next(preconditions, _ANY)
 
 
 def place_beside(row: ClaimRow) -> ClaimRow:
@@ -75,7 +103,7 @@ def take_place(claim: Claim, refusal: Record) -> None:
     from ..storage.replacing import replace_record  # Few requests are corrections.
 
     row = replace(claim.row, id=record_id(claim.row.scope, claim.row.key))
-    if not (claim.store.release(claim.row.id, row.owner_token) and replace_record(claim.store.alias, refusal, row)):
+    if not (claim.store.release(claim.row.id, row.owner_token) and replace_record(claim.store, refusal, row)):
         claim.ended = RequestOutcome.FENCED
         raise LeaseLost
     claim.row = row

@@ -49,10 +49,13 @@ PROCESSED = (":processed", "true")
 """This notes that the body already has the changes of each ``process_template_response`` of the middleware."""
 
 CORRECTABLE = ":correctable"
-"""Marks a refusal that is recorded only because its view has written. The value says who may send corrected content."""
+"""Marks a refusal that is recorded only because its view may have acted. The value says who may correct it."""
 
 REFUSED_BEFORE = ":refused-before"
-"""The name of a note with the fingerprint of an earlier request under the key, which has written and was refused."""
+"""The name of a note with the fingerprint of an earlier request under the key, which has run and was refused."""
+
+REFUSED_IF = ":refused-if"
+"""After a 412 or a 428, this note has a hash of the precondition of each refused request, in the order of the notes."""
 
 GIVEN_UP = ":given-up"
 """The name of a note that says why a call was given up. The seal deletes the steps and the reason of a key."""

@@ -3,7 +3,7 @@
 A recorded response answers every retry. If a response releases the key, the next request with the key runs. So only a
 response that another attempt can change should release the key, and only if that attempt repeats no write: a 5xx rolls
 the view's writes back, and a 4xx that follows a write is recorded with it (``claims.failures``). AT_MOST_ONCE mode
-cannot roll back, so there a 5xx usually leaves the record interrupted (``claims.at_most_once``).
+cannot roll back, so it releases no key once the view has begun (``claims.at_most_once``).
 
 If the status of a response says too little, such as 200 for a form that is shown again with its errors,
 ``http.recording`` gives these rules another status to judge by.
@@ -11,7 +11,7 @@ If the status of a response says too little, such as 200 for a form that is show
 Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request
 after a temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation
 (``operations.claim``), if a stale claim has no operation (``recovery.settling``), and if a person decides so
-(``recovery.decisions``). AT_MOST_ONCE mode releases fewer, because its view may have acted.
+(``recovery.decisions``).
 
 A 307 or 308 is recorded like any redirect. If its new URL leads to the same view, the client's next request differs
 from the recorded one, and gets 422, so a project should send such redirects from a middleware.
@@ -19,7 +19,7 @@ from the recorded one, and gets 422, so a project should send such redirects fro
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
@@ -41,7 +41,7 @@ RELEASED_STATUSES = frozenset({400, 401, 403, 404, 405, 406, 408, 412, 413, 415,
 """The view did nothing, and the same intent can succeed later: failures of validation, authentication, permissions,
 routing, throttling, locks and preconditions (RFC 9110, RFC 4918, RFC 6585, RFC 8470)."""
 
-_PRECONDITION_STATUSES = (412, 428)
+PRECONDITION_STATUSES = (412, 428)
 """Their retry differs only in ``If-Match``, which is not compared, so it would get a recorded refusal for ever."""
 
 
@@ -54,8 +54,8 @@ class OutcomeRules:
     ``Retry-After``. All other responses are recorded. So is a 4xx after the view has written, except 412 and 428,
     whereas a RELEASE from one of your rules always rolls the writes back.
 
-    In AT_MOST_ONCE mode, nothing is rolled back, so a key is released only if nothing was written. A 5xx releases it
-    only by one of your rules, or if it is a 503 with ``Retry-After``.
+    In AT_MOST_ONCE mode, nothing is rolled back, so no RELEASE frees a key. The response is recorded all the same, or
+    after a 5xx or a 408, a retry gets the problem ``interrupted``.
 
     An exception is judged by its own ``status_code``. For example, the REST framework's ``ValidationError`` has 400,
     so the decision is RELEASE even if your exception handler sends it as 422.
@@ -101,7 +101,7 @@ class OutcomeRules:
         if chosen := self._apply_rules(status, exception, judged_as):
             return Ruling(chosen, forces_release=chosen is Decision.RELEASE)
         judged = judged_as or declared_status(exception) or status
-        if status in _PRECONDITION_STATUSES or declared_status(exception) in _PRECONDITION_STATUSES:
+        if has_status(PRECONDITION_STATUSES, status, exception):
             return Ruling(Decision.RELEASE, forces_release=True)
         if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:
             return Ruling(Decision.RELEASE)
@@ -127,6 +127,11 @@ class OutcomeRules:
             status_of_view = declared or judged
 
         return self.by_status.get(status_of_view) or self.by_status.get(judged)
+
+
+def has_status(wanted: Container[int], status: int, exception: BaseException | None) -> bool:
+    """Return whether the response or its exception has one of these. An exception handler may send any status."""
+    return status in wanted or declared_status(exception) in wanted
 
 
 def declared_status(exception: BaseException | None) -> int | None:

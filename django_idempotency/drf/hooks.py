@@ -80,8 +80,8 @@ class Hooks(_Base):
         """Called in each transaction of a LEASED or PHASED request. Repeat your authentication's ``SET LOCAL`` here.
 
         In LEASED mode, the effect has a transaction of its own. In PHASED mode, each phase of an operation has one, and
-        this is called in all of them. A sweeper does not call it. In AT_MOST_ONCE mode, it is called only for the
-        transaction of ATOMIC_REQUESTS.
+        this is called in all of them. A sweeper does not call it. In AT_MOST_ONCE mode, it is called only if the
+        claim has ended a transaction of ATOMIC_REQUESTS that had only read.
         """
 
 

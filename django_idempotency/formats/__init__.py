@@ -10,7 +10,7 @@ differ in what they hold. Since format 8:
 - A refusal that may be corrected has notes among its headers, and a second record while a correction runs.
 - A deferred Celery message is an encrypted row of ``idempotency_staged_task``, with a kind of its own.
 
-Today's code writes format 9, which adds:
+Since format 9:
 
 - The mode ``at_most_once``. Format 8 cannot read such a record, so its workers refuse the key, and its sweepers release
   nothing. The claim has its retention in ``stale_after``.
@@ -18,4 +18,9 @@ Today's code writes format 9, which adds:
 - A deferred message may be of another queue, or a call of a Celery task that takes a lock. Format 8 leaves it unsent.
 - A sealed record counts its 422s in ``sweeps``, from -1 down to -10, where it is locked. Format 8 ignores that column
   of a sealed record, so its workers still replay it, and count nothing.
+
+Today's code writes format 10, which adds:
+
+- In AT_MOST_ONCE mode, a correction replaces its refusal before the view runs. Format 9 left the claim beside it.
+- A recorded 412 or 428 has the note ``:refused-if``. Format 9 ignores it, so no precondition corrects it there.
 """

@@ -12,7 +12,7 @@ from django.http.response import HttpResponseBase
 from ..claims.claim import CLIENT_ERRORS, Claim
 from ..internals.django import db, handlers
 from ..transactions.writes import Writes
-from .recording import asks_for_retry, is_refusal
+from .recording import is_refusal
 
 
 def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> HttpResponseBase | None:
@@ -31,8 +31,6 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
         by_middleware.stop()
     if response is None and is_client_error:
         response = handlers.respond_to_exception(request, error)
-    if response is not None and not claim.wraps_handler and asks_for_retry(response):
-        return response  # Only this response can release its key.
     if response is not None and is_refusal(response.status_code, error):
         # The exception goes no further, so roll back what ATOMIC_REQUESTS would have undone on other databases.
         for connection in used:

@@ -143,7 +143,6 @@ class FrameworkAdapter(Reader):
     def serve(self, call: Callable[..., HttpResponseBase], *args: Any) -> HttpResponseBase:
         """Return ``call(*args)``. If it raises, roll back, then return our error response or re-raise."""
         self._thread = threading.get_ident()
-        self.transactions.watch_settings()  # The mode may depend on the caller, so it is not known yet.
         try:
             try:
                 return self._call_and_respond(call, args)
@@ -152,7 +151,6 @@ class FrameworkAdapter(Reader):
                 raise
             finally:
                 self.exception = self._lifecycle = None  # Break reference cycles that would keep the request alive.
-                self.transactions.stop_watching()
                 if self.is_protecting:  # Only then can we have ended the blocks of ATOMIC_REQUESTS.
                     self.transactions.restore_request_atomics()
                 stop_buffering(self.request)  # A middleware that logs the first bytes must not buffer a whole upload.
@@ -179,7 +177,6 @@ class FrameworkAdapter(Reader):
 
         :raises IdempotencyError: the request is refused.
         """
-        self.transactions.stop_watching()
         self.is_protecting, lifecycle = True, run_once(plan, self)
         try:
             next(lifecycle)

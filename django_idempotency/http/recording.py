@@ -98,8 +98,6 @@ def render_and_classify(
         discard=partial(discard, final),
         may_have_saved=is_success,
         is_refusal=is_refused,
-        is_unexplained=_is_unexplained(exception) and not final.has_header("Retry-After"),
-        asks_for_retry=asks_for_retry(final),
         is_stream=final.streaming,
     )
 
@@ -110,16 +108,6 @@ def is_refusal(status: int, exception: BaseException | None) -> bool:
         return 400 <= status < 500
     # Some projects send every error with status 200, and a code in the body.
     return (declared_status(exception) or _find_known_status(exception) or 500) < 500
-
-
-def asks_for_retry(response: HttpResponseBase) -> bool:
-    return response.status_code == 503 and response.has_header("Retry-After")
-
-
-def _is_unexplained(exception: BaseException | None) -> bool:
-    if exception is None or _is_validation_error(exception):
-        return False
-    return declared_status(exception) is None and _find_known_status(exception) is None
 
 
 def _find_known_status(exception: BaseException) -> int | None:

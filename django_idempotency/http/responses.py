@@ -31,7 +31,7 @@ from django.utils.functional import cached_property
 from ..core.errors import ResponseNotStored, without_arguments
 from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, make_sendable, select_replayable
 from ..core.policy import ResolvedPolicy
-from ..core.states import RecordedResponse
+from ..core.states import IdempotencyMode, RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, skips_template_hooks
 from ..internals.django.responses import closers_of, copy_marks, skip_error_log, skips_error_log
 from .codings import fit_coding
@@ -66,8 +66,10 @@ _IS_JSON = re.compile(r"application/([^;]+\+)?json\s*(;|$)", re.IGNORECASE)
 
 def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedResponse:
     """Return what a retry will receive. A stream is read up to the limit of the policy, and can still be sent."""
-    limit = policy.max_response_bytes
-    body = _read_stream(response, limit) if response.streaming else cast("HttpResponse", response).content
+    if not response.streaming:
+        body: bytes | None = cast("HttpResponse", response).content
+    else:
+        body = None if stays_unread(response, policy) else _read_stream(response, policy.max_response_bytes)
     notes = [(_CLASS, name) for name, cls in _CLASSES.items() if isinstance(response, cls)]
     if response.status_code < 400 and getattr(response, "exception", False):
         notes.append(_EXCEPTION)
@@ -81,6 +83,8 @@ def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequ
     """
     response = build_response(policy.unpack(recorded), request)
     response[REPLAYED] = "true"
+    if 400 <= response.status_code < 500:
+        del response["Retry-After"]  # Each retry would get this refusal, and some clients obey the header for ever.
     return response
 
 
@@ -235,9 +239,19 @@ def _select_headers(response: HttpResponseBase, policy: ResolvedPolicy) -> list[
     return [(name, value) for name, value in headers if name.lower() in kept]
 
 
+def stays_unread(stream: Any, policy: ResolvedPolicy) -> bool:
+    """Return whether a stream is sent as it comes, and recorded without its body.
+
+    Outside AT_MOST_ONCE mode, events are read in advance, because their generator may write before the commit.
+    """
+    return bool(stream.is_async or (policy.mode is IdempotencyMode.AT_MOST_ONCE and has_events(stream)))
+
+
+def has_events(response: HttpResponseBase) -> bool:
+    return response.get("Content-Type", "").lower().startswith("text/event-stream")
+
+
 def _read_stream(response: Any, limit: int) -> bytes | None:
-    if response.is_async:
-        return None
     chunks: Iterator[bytes] = iter(response.streaming_content)
     read = BytesIO()  # A list of short lines would take many times their size.
     for chunk in chunks:

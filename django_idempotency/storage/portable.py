@@ -81,22 +81,7 @@ class PortableStore:
 
     def insert_claim(self, claim: ClaimRow) -> bool:
         """Insert the claim without looking for a record. Return ``False`` if its key is in flight."""
-        now = self._now()
-        row = IdempotencyKey(
-            id=claim.id,
-            state=State.IN_FLIGHT.value,
-            scope=claim.scope,
-            key=claim.key,
-            fingerprint=claim.fingerprint,
-            fingerprint_scheme=claim.fingerprint_scheme,
-            mode=claim.mode.value,
-            owner_token=claim.owner_token,
-            claimed_at=now,
-            lease_expires_at=now + timedelta(seconds=claim.lease),
-            stale_after=claim.stale_after,
-            response_body=claim.request_line,
-        )
-        return self._insert(row)
+        return self._insert(build_claim(claim, self._now()))
 
     def _insert(self, row: IdempotencyKey) -> bool:
         """Return False if another request inserted the key first."""
@@ -331,6 +316,23 @@ class PortableStore:
             lease_expires_at=self._now() + timedelta(seconds=lease),
         )
         return taken == 1
+
+
+def build_claim(claim: ClaimRow, now: datetime) -> IdempotencyKey:
+    return IdempotencyKey(
+        id=claim.id,
+        state=State.IN_FLIGHT.value,
+        scope=claim.scope,
+        key=claim.key,
+        fingerprint=claim.fingerprint,
+        fingerprint_scheme=claim.fingerprint_scheme,
+        mode=claim.mode.value,
+        owner_token=claim.owner_token,
+        claimed_at=now,
+        lease_expires_at=now + timedelta(seconds=claim.lease),
+        stale_after=claim.stale_after,
+        response_body=claim.request_line,
+    )
 
 
 def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]:

@@ -426,10 +426,7 @@ _COUNT_ONE = (
     "Let effects() count what one request creates once. Create it in the handler, because decorators above the "
     "protection run each time."
 )
-_KEEP_KEY = (
-    "Let no rule of the policy release the key after an exception, and let no middleware change the problem's status. "
-    "Decorators above the protection run each time."
-)
+_KEEP_KEY = "Let no middleware change the problem's status. Decorators above the protection run each time."
 _READ_LOG = "Send a request that the endpoint accepts. If the status is 500, read the log."
 _SUCCEED = "Send a request that succeeds."
 _CLEAN_UP = (

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from typing import Any
 
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -22,10 +21,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..conf import current
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
+from .before_claim import has_only_read, stop_watching
 from .blocks import Block, explain_autocommit, refuse_outer_block
 from .connecting import drop_if_read_only
 from .ending import check_constraints, close_if_left_open
-from .local_settings import SettingsWatcher, read_values
 from .on_commit import defer_hooks
 from .request import RequestTransactions
 from .silent_rollbacks import mark_beginning, require_same_transaction
@@ -40,21 +39,19 @@ class AtomicRequests(RequestTransactions):
     ) -> None:
         super().__init__(on_reopen)
         self._request_atomics = request_atomics
-        self._watchers: list[SettingsWatcher] = []
 
-    def watch_settings(self) -> None:
-        used = (connections[alias] for alias in self._request_atomics)
-        self._watchers = [SettingsWatcher(each) for each in used if each.vendor == "postgresql"]
-
-    def stop_watching(self) -> None:
-        for watcher in self._watchers:
-            watcher.stop()
-
-    def read_settings(self) -> dict[str, Any]:
-        changed = [each for each in self._watchers if each.names and not db.cannot_commit(each.connection)]
-        return {each.connection.alias: read_values(each.connection, each.names) for each in changed}
+    def must_stay_open(self, alias: str) -> bool:
+        if alias in self._request_atomics and connections[alias].vendor == "sqlite":
+            return False  # It has one writer at a time.
+        used = [connections[each] for each in self._request_atomics]
+        if not all(self.only_request_atomic_is_open(each) and not db.cannot_commit(each) for each in used):
+            return False  # The claim refuses these.
+        if any(db.count_blocks(each) > len(db.find_blocks(each)) for each in used):
+            return False  # Another connection would not see the rows of a TestCase, and would leave a record behind.
+        return not all(map(has_only_read, used))
 
     def open(self, but: str | None = None) -> None:
+        stop_watching()
         # Open the rest even if one database is down. Otherwise, an exception handler would write to them in autocommit.
         with ExitStack() as stack:
             for alias in reversed([each for each in self._request_atomics if each != but]):

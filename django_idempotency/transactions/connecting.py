@@ -133,12 +133,20 @@ def _bypass_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
     if connection.vendor != "postgresql" or connection.connection is not None:
         yield  # Only PostgreSQL has a pool. And a connection that is still open works, so no second one is needed.
         return
-    with own_connection(connection.alias) as new:
-        connections[connection.alias] = new
+    with replaced_connection(connection.alias):
+        yield
+
+
+@contextmanager
+def replaced_connection(alias: str) -> Iterator[None]:
+    """Send the queries of this block to a new connection, and leave the present one and its transaction alone."""
+    present = connections[alias]
+    with own_connection(alias) as new:
+        connections[alias] = new
         try:
             yield
         finally:
-            connections[connection.alias] = connection
+            connections[alias] = present
 
 
 # A host that has vanished would hold up all leases of the process: for two minutes while it connects, and for two hours

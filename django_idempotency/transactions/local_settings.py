@@ -7,12 +7,9 @@ read from the statements. A change inside a stored function goes unnoticed.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from django.db.backends.base.base import BaseDatabaseWrapper
-
-from ..internals.django import db
 from ..internals.psycopg import as_text
 from .own_sql import ONLY_LOCAL_SETTINGS
 
@@ -56,22 +53,3 @@ def write_values(connection: Any, values: Values) -> None:
     query = "SELECT set_config(name, value, true) FROM unnest(%s::text[], %s::text[]) AS each (name, value)"
     with connection.wrap_database_errors:
         connection.connection.execute(query, [list(values), list(values.values())])
-
-
-class SettingsWatcher(db.TransparentWrapper):
-    """An execute wrapper that collects the names of the changed settings, until ``stop``."""
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        self.connection = connection
-        self.names: list[str] = []
-        db.wrappers_of(connection).insert(0, self)  # An execute_wrapper() block removes the last one when it exits.
-
-    def stop(self) -> None:
-        if self in db.wrappers_of(self.connection):
-            db.wrappers_of(self.connection).remove(self)
-
-    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
-        result = execute(sql, params, many, context)
-        if not many:
-            self.names += find_changed(self.connection, sql, params)
-        return result

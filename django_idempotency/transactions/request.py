@@ -145,15 +145,12 @@ class RequestTransactions:
     def open(self) -> None:
         """Take control of the ATOMIC_REQUESTS blocks, and re-enter any that have ended."""
 
-    def watch_settings(self) -> None:
-        """Note what the project changes by ``SET LOCAL``, until ``stop_watching``."""
+    def must_stay_open(self, alias: str) -> bool:  # noqa: ARG002
+        """Return whether a claim on ``alias`` must commit apart from the ATOMIC_REQUESTS transactions.
 
-    def stop_watching(self) -> None:
-        pass
-
-    def read_settings(self) -> dict[str, Any]:
-        """Return the present values of those settings, for each alias that has any."""
-        return {}
+        That is so if they may hold a write, a lock or a setting, which the handler needs.
+        """
+        return False
 
     def begin_others_again(self, alias: str) -> None:
         """Roll back the transactions on all databases except ``alias``, and begin them again."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from django.apps import apps
@@ -47,6 +47,12 @@ _WRITE_IN_READ = re.compile(
 )
 
 _CALL = re.compile(r"""(\w+)[`"]?\s*\(""")
+
+_MORE_THAN_READING = re.compile(r"[;@]|\b(INTO|FOR\s+(UPDATE|SHARE|NO|KEY)|LOCK\s+IN)\b", re.IGNORECASE)
+
+_KEYWORDS = "select distinct from join on where and or not in any exists when then else by having union as"
+_PLAIN_CALLS = frozenset(f"{_KEYWORDS} cast coalesce count sum min max lower upper like idempotency_record_v2".split())
+"""The words in front of a parenthesis that take no lock and change nothing. Any other may be a function that does."""
 
 ANY_TABLE = "?"
 """Stands for the table of a statement that is not known to be harmless, such as ``CALL`` or ``TRUNCATE``."""
@@ -131,6 +137,14 @@ def is_plain_write(statement: str) -> bool:
     """Return whether the driver's count of rows says if the statement has changed any."""
     # SQLite counts the rows of a statement with RETURNING only when they are read.
     return bool(_WRITE.match(statement)) and "RETURNING" not in statement.upper()
+
+
+@lru_cache(maxsize=256)
+def is_plain_read(sql: str) -> bool:
+    """Return whether this is a SELECT that takes no lock, and changes neither a row nor a setting."""
+    if not sql.lstrip("( \n").upper().startswith("SELECT") or _MORE_THAN_READING.search(sql):
+        return False
+    return _PLAIN_CALLS.issuperset(find_called_names(sql))
 
 
 def find_called_names(statement: str) -> list[str]:

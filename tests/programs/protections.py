@@ -53,11 +53,10 @@ AT_MOST_ONCE = "claims/at_most_once.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
-    "at most once: crash": (Edit(AT_MOST_ONCE, "not (has_crashed or result.is_unexplained)", "True"),),
-    "at most once: exception": (Edit(AT_MOST_ONCE, "if not self._may_have_run or (", "if True or ("),),
-    "at most once: write": (
-        Edit(AT_MOST_ONCE, "may_run_again and not self.writes.have_lasting_effect()", "may_run_again"),
-    ),
+    "at most once: failure": (Edit(AT_MOST_ONCE, "has_status(_FAILURES, status, exception) or", "False and"),),
+    "at most once: exception": (Edit(AT_MOST_ONCE, "if self._is_given_up and not", "if True or not"),),
+    "at most once: correction": (Edit(AT_MOST_ONCE, "self._has_replaced_refusal = True", "pass"),),
+    "second connection": (Edit("transactions/atomic_requests.py", "not all(map(has_only_read, used))", "False"),),
     "at most once: kill": (Edit("claims/claiming.py", "if record.is_interrupted:", "if False:"),),
     "at most once: sweep": (Edit("core/states.py", "return self.retention if self.mode", "return 0.0 if self.mode"),),
     "renamed view": (Edit("http/reading.py", "keyed = under_former_name(keyed, policy)", "pass"),),
@@ -146,9 +145,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
             "return response.headers, response.body",
         ),
     ),
-    "410 for a missing secret": (
-        Edit("claims/claiming.py", "if record.response is not None and record.missing_secret:", "if False:"),
-    ),
+    "410 for a missing secret": (Edit("claims/claiming.py", "if record.missing_secret:", "if False:"),),
     "principal in the scope": (
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
     ),
@@ -212,6 +209,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 
 EXPECTED_IN = {
     **{name: "tests/acceptance/scenarios/test_at_most_once.py" for name in PROTECTIONS if "at most once" in name},
+    "second connection": "tests/acceptance/scenarios/test_at_most_once_atomic_requests.py",
     "unknown status in an export": "tests/unit/test_export_charges.py",
     "renamed view": "tests/integration/http/test_renamed_views.py",
     "limit of 422s": "tests/integration/http/test_reused_keys.py",

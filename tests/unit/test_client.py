@@ -12,8 +12,8 @@ import pytest
 import requests
 from httpx_retries import RetryTransport, aretry_request, retry_request
 
-from django_idempotency.client import keyed
-from django_idempotency.core.errors import Interrupted, MalformedKey
+from django_idempotency.client import is_stuck, keyed
+from django_idempotency.core.errors import InProgress, Interrupted, KeyLocked, KeyReused, MalformedKey
 from django_idempotency.http.problems import problem_response
 from example_project import requests_client
 
@@ -220,3 +220,17 @@ def test_an_asynchronous_client_repeats_bytes_and_no_iterator():
     assert asyncio.run(post(b"order")).status_code == 201
     with pytest.raises(httpx.ReadTimeout):
         asyncio.run(post(parts()))
+
+
+@pytest.mark.parametrize("judge", [is_stuck, requests_client.is_stuck], ids=["httpx", "requests"])
+def test_both_clients_tell_when_a_key_is_stuck(judge):
+    def of_problem(error):
+        problem = problem_response(error)
+        return httpx.Response(problem.status_code, headers=dict(problem.headers), content=problem.content)
+
+    statuses = (201, 400, 401, 402, 403, 404, 429)
+    replayed = {"Idempotent-Replayed": "true"}
+    assert [each for each in statuses if judge(httpx.Response(each, headers=replayed))] == [401, 403, 404, 429]
+    assert not any(judge(httpx.Response(each)) for each in statuses)
+    errors = [Interrupted(), KeyLocked(), KeyReused(), InProgress()]
+    assert [judge(of_problem(each)) for each in errors] == [True, True, False, False]

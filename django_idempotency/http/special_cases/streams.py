@@ -14,6 +14,7 @@ from ...claims.claim import Claim
 from ...core.states import RecordedResponse
 from ...notices import warn_once
 from ..plan import Plan
+from ..responses import has_events, stays_unread
 
 _SLOW = 2.0  # seconds
 
@@ -25,7 +26,7 @@ _INTERRUPTED = f"The stream of %s has failed while it was recorded for its key, 
 
 def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     """Return what a retry will receive, and warn if recording the stream delays it or fails."""
-    if response.is_async:  # An asynchronous stream is recorded without its body.
+    if stays_unread(response, plan.policy):
         return plan.capture(response, plan.policy)
 
     def warn(template: str) -> None:
@@ -38,7 +39,7 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     except Exception:
         warn(_FAILED if claim.wraps_handler else _INTERRUPTED)
         raise
-    if response.get("Content-Type", "").startswith("text/event-stream") or monotonic() - began > _SLOW:
+    if has_events(response) or monotonic() - began > _SLOW:
         warn(_HELD_BACK)
     if recorded.body is None:  # The rest is sent after the COMMIT, which would close a cursor that it reads from.
         claim.guards.patches.save_remaining_rows()

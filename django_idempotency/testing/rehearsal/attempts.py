@@ -44,12 +44,17 @@ class Attempt:
     """Whether the rehearsal has added the key. Only then can a refusal or a failure be the rehearsal's doing."""
     minds_transaction: bool = False
     """Whether the view has raised an error that only occurs inside a transaction."""
+    is_refused_by_view: bool = False
+    """Also by a response with status 200, such as a form with errors."""
 
     def add_outcome(self, endpoint: str, outcome: RequestOutcome) -> None:
-        # The @once functions that the view calls are counted too, under names without a method.
-        if endpoint.endswith(f":{self.method}"):
+        if self.is_sent_to(endpoint):
             self.endpoint = self.endpoint or endpoint
             self.outcomes.add(outcome)
+
+    def is_sent_to(self, endpoint: str) -> bool:
+        """The ``@once`` functions that the view calls have endpoints too, whose names have no method."""
+        return endpoint.endswith(f":{self.method}")
 
     @property
     def has_claimed(self) -> bool:
@@ -145,7 +150,8 @@ def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:
     if retry.has_claimed:
         return Result.RAN_TWICE, f"{statuses}; the retry had another caller or key"
     if retry.describe() == first.describe() and REPLAYED in retry.response:
-        return Result.REPLAYED, ""
+        has_succeeded = first.response.status_code < 400 and not first.is_refused_by_view
+        return (Result.REPLAYED, "") if has_succeeded else (Result.NOT_TRIED, "no request succeeded")
     if retry.has_failed:
         return Result.FAILED, statuses
     if retry.outcomes.intersection(_WHY_UNPROTECTED):

@@ -15,8 +15,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
 from django.db import InternalError, transaction
 
+from ...claims.claim import Claim, HandlerResult
 from ...core.contexts import contextmanager
 from ...core.request_outcomes import RequestOutcome
+from ...core.scope import endpoint_of
+from ...core.states import RecordedResponse
 from ...internals.django.testing import within_test_environment
 from ...notices import noticed
 from ...signals import counted
@@ -27,12 +30,15 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal"
 
 _RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
 
+_finish = Claim.finish
+
 
 def start_observing() -> None:
     counted.connect(_note_outcome)
     noticed.connect(_note_warning)
     got_request_exception.connect(_note_exception)
     logging.getLogger("django_idempotency").addFilter(_note_log_record)
+    Claim.finish = _note_result  # type: ignore[method-assign,assignment]
 
 
 @contextmanager
@@ -50,6 +56,13 @@ def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
     attempt = current_attempt.get()
     if attempt is not None:
         attempt.add_outcome(endpoint, outcome)
+
+
+def _note_result(claim: Claim, result: HandlerResult) -> RecordedResponse | None:
+    attempt = current_attempt.get()
+    if attempt is not None and attempt.is_sent_to(endpoint_of(claim.row.scope)):
+        attempt.is_refused_by_view = result.is_refusal
+    return _finish(claim, result)
 
 
 def _note_warning(endpoint: str, message: str, **_: Any) -> None:

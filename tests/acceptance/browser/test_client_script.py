@@ -11,15 +11,14 @@ from example_project.payments.models import Order, Payment
 from tests.support.processes.browser import browsing, find_program
 from tests.support.processes.servers import served
 
-KY = "ky@2.2.0"
 
-
-@pytest.fixture(scope="module")
-def opened(django_db_setup, django_db_blocker, tmp_path_factory):
+@pytest.fixture(scope="module", params=["ky@1.14.3", "ky@2.2.0"])
+def opened(request, django_db_setup, django_db_blocker, tmp_path_factory):
     folder = tmp_path_factory.mktemp("npm")
     # Not by --prefix, with which npm misses its global settings, such as the certificates of a proxy.
     (folder / "package.json").write_text("{}")
-    subprocess.run([find_program("npm"), "install", "--ignore-scripts", "--no-audit", KY], cwd=folder, check=True)
+    install = [find_program("npm"), "install", "--ignore-scripts", "--no-audit", request.param]
+    subprocess.run(install, cwd=folder, check=True)
     environment = {"ROOT_URLCONF": "tests.support.sites.script_urls", "KY_FOLDER": str(folder / "node_modules/ky")}
     with (
         django_db_blocker.unblock(),
@@ -79,28 +78,43 @@ def test_the_attempt_after_a_recorded_refusal_has_a_new_key(browser, refusal):
     assert [order(browser, refusal=refusal), order(browser)] == [(f"error {refusal}", 0), (201, 1)]
 
 
-def test_a_recorded_429_ends_the_retries_and_the_next_attempt_has_a_new_key(browser):
-    assert [order(browser, refusal=429, counts=1), order(browser)] == [("error 429", 1), (201, 2)]
-
-
-def test_the_key_of_an_interrupted_request_stays_until_the_user_starts_anew(browser):
+def buy(browser, version):
+    """Buy a label. Return the status, or "stuck" if the error offers to start anew, and the number of labels."""
     buying = """
         const [version, done] = arguments;
-        const keep = (error) => done((window.startAnew = error.startAnew) ? "interrupted" : `${error}`);
+        const keep = (error) => done((window.startAnew = error.startAnew) ? "stuck" : error.response?.status);
         import("/send.js")
           .then(({ send }) => send("/labels/", { version }, "label 7", version))
           .then(({ status }) => done(status), keep);
     """
+    return browser.driver.execute_async_script(buying, version), Group.objects.count()
 
-    def buy(version):
-        return browser.driver.execute_async_script(buying, version), Group.objects.count()
 
+def test_the_key_of_an_interrupted_request_stays_until_the_user_starts_anew(browser):
     open_tab(browser, {"crash": 1})
-    assert buy(1) == ("interrupted", 1)
+    assert buy(browser, 1) == ("stuck", 1)
     open_tab(browser, {})
-    assert [buy(1), buy(2)] == [("interrupted", 1), ("interrupted", 1)]
+    assert [buy(browser, 1), buy(browser, 2)] == [("stuck", 1), ("stuck", 1)]
     browser.ask("window.startAnew()")
-    assert [buy(1), buy(1)] == [(201, 2), (201, 2)]
+    assert [buy(browser, 1), buy(browser, 1)] == [(201, 2), (201, 2)]
+
+
+@pytest.mark.parametrize("refusal", [401, 403, 404, 429])
+def test_the_key_of_a_replayed_refusal_that_may_pass_stays_until_the_user_starts_anew(browser, refusal):
+    open_tab(browser, {"refusal": refusal, "counts": 1})
+    assert buy(browser, 1) == ("stuck" if refusal == 429 else refusal, 1)
+    open_tab(browser, {})
+    assert [buy(browser, 1), buy(browser, 1)] == [("stuck", 1), ("stuck", 1)]
+    browser.ask("window.startAnew()")
+    assert buy(browser, 1) == (201, 2)
+
+
+def test_a_locked_key_stays_until_the_user_starts_anew(browser):
+    open_tab(browser, {"instead": 401})
+    assert buy(browser, 1) == (401, 1)
+    assert [buy(browser, 2) for _ in range(11)] == [*[(422, 1)] * 10, ("stuck", 1)]
+    browser.ask("window.startAnew()")
+    assert buy(browser, 2) == (201, 2)
 
 
 @pytest.fixture

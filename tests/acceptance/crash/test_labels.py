@@ -19,7 +19,7 @@ from tests.support.processes.shipping import (
     shipping,
 )
 from tests.support.sending.calls import wire_format
-from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.leases import let_leases_lapse
 from tests.support.timing.waiting import eventually
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("committed")]
@@ -65,14 +65,20 @@ def test_a_killed_stream_does_not_buy_again(wsgi, path, way):
 
 
 @pytest.mark.usefixtures("api")
-def test_a_view_that_asks_for_a_retry_runs_again_only_if_its_worker_has_lived_to_release_the_key(wsgi):
-    released, kept = new_purchase("/closed/"), new_purchase("/closed/")
-    wsgi.die(released, "after_release")
-    retry = wsgi.send(released)
-    assert (retry.status, retry.problem, retry.replayed, states()) == (503, "", False, [])
-    wsgi.die(kept, "before_release")
-    assert let_leases_lapse() == 1
-    wsgi.assert_interrupted(kept)
+@pytest.mark.parametrize("status", [400, 401, 403, 404, 408, 412, 429, 500, 503])
+def test_no_request_buys_twice_whichever_status_its_view_answers_with(wsgi, status):
+    ways = {400: IN_VIEW, 503: IN_VIEW[:6]}  # An interrupted request reaches no seal.
+    for point in (None, *ways.get(status, ["after_call", "after_effect"])):
+        request = new_purchase(f"/answers/{status}/")
+        if point is None:
+            assert wsgi.send(request).status == status
+        else:
+            wsgi.die(request, point)
+        wsgi.send(request)
+        let_leases_lapse()
+        retry = wsgi.send(request)
+        assert retry.replayed or retry.problem == "interrupted", point
+        assert wsgi.count_bought(request) == (point not in ("after_claim", "before_call")), point
 
 
 def test_a_purchase_whose_row_atomic_requests_has_rolled_back_is_not_repeated(tmp_path):

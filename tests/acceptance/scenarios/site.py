@@ -112,4 +112,7 @@ def assert_replays(again: Any, first: Any) -> None:
     assert REPLAYED not in first.headers
     assert (again.status_code, again.content) == (first.status_code, first.content)
     described = {name: value for name, value in again.items() if name != REPLAYED}
-    assert described == dict(first.items())
+    expected = dict(first.items())
+    if 400 <= first.status_code < 500:
+        expected.pop("Retry-After", None)  # Waiting would not change the replay.
+    assert described == expected

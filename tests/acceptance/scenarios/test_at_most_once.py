@@ -1,25 +1,24 @@
-"""AT_MOST_ONCE mode: the view runs as without a key, and only a request that has done nothing runs again."""
+"""AT_MOST_ONCE mode: the view runs as without a key, and the same request never runs again."""
 
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
 from datetime import timedelta
 
 import pytest
 from celery import Celery
-from django.contrib.auth.models import Group
 from django.core.exceptions import PermissionDenied
-from django.db import IntegrityError, OperationalError, connection, transaction
+from django.db import OperationalError, connection, transaction
 from django.db.models import F
 from django.http import Http404, HttpResponse, StreamingHttpResponse
 from django.utils.deprecation import MiddlewareMixin
-from rest_framework.authentication import SessionAuthentication
-from rest_framework.exceptions import ValidationError
+from rest_framework.permissions import BasePermission
+from rest_framework.throttling import BaseThrottle
 
 from django_idempotency import BodyCodec, Decision, IdempotencyPolicy, OutcomeRules, PolicyError
+from django_idempotency.claims import at_most_once
 from django_idempotency.conf import current
-from django_idempotency.core.errors import InProgress
+from django_idempotency.core.errors import InProgress, OutcomeUnknown
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.outbox import stage
@@ -27,14 +26,14 @@ from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.scopes import by_user_or_session
 from django_idempotency.webhooks import webhook_policy
 from tests.support.processes.memory_worker import Worker
+from tests.support.timing.crowds import Crowd
 from tests.support.timing.leases import let_leases_lapse
 
-from .site import Handling, assert_replays, effect, problem, records, rows
+from .site import BODY, Handling, assert_replays, effect, problem, records, rows
 from .ways import WAYS, Reply, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 wide = pytest.mark.wide
-on_postgresql = pytest.mark.skipif(connection.vendor != "postgresql", reason="SET LOCAL is PostgreSQL's")
 
 MODE = {"mode": "at_most_once"}
 RETRY_AFTER = {"Retry-After": "1"}
@@ -74,6 +73,11 @@ def assert_interrupted(response):
     assert "Retry-After" not in response.headers
 
 
+def in_thread(act, **arguments):
+    with Crowd() as crowd:
+        return crowd.start(act, **arguments).result(30)
+
+
 def age_by(duration):
     IdempotencyKey.objects.update(
         claimed_at=F("claimed_at") - duration, lease_expires_at=F("lease_expires_at") - duration
@@ -96,42 +100,80 @@ def test_the_view_runs_outside_a_transaction_after_its_claim_and_is_replayed(sit
 
 RELEASE_ALL = {"outcomes": OutcomeRules(decide=lambda *_: Decision.RELEASE)}
 
-# How the first attempt ends, its policy, and what a retry gets without a write and after one.
+# How the first attempt ends, its policy, its status, and what a retry gets.
 TABLE = {
-    "400": (Reply(400), {}, "runs", "replay"),
-    "402": (Reply(402), {}, "replay", "replay"),
-    "412": (Reply(412), {}, "runs", "replay"),
-    "429": (Reply(429, headers=RETRY_AFTER), {}, "runs", "replay"),
-    "Http404": (Http404(), {}, "runs", "replay"),
-    "PermissionDenied": (PermissionDenied(), {}, "runs", "replay"),
-    "500": (Reply(500), {}, "interrupted", "interrupted"),
-    "502 with Retry-After": (Reply(502, headers=RETRY_AFTER), {}, "interrupted", "interrupted"),
-    "503": (Reply(503), {}, "interrupted", "interrupted"),
-    "503 with Retry-After": (Reply(503, headers=RETRY_AFTER), {}, "runs", "interrupted"),
-    "exception": (KeyError(), {}, "interrupted", "interrupted"),
-    "deadlock": (OperationalError("deadlock detected"), {}, "interrupted", "interrupted"),
-    "busy function": (InProgress(), {}, "runs", "interrupted"),
-    "rule for a 402": (Reply(402), RELEASE_ALL, "runs", "replay"),
-    "rule for a 500": (Reply(500), RELEASE_ALL, "runs", "interrupted"),
-    "rule for an exception": (KeyError(), RELEASE_ALL, "runs", "interrupted"),
+    "303 with a rule": (Reply(303, headers={"Location": "/"}), RELEASE_ALL, 303, "replay"),
+    "400": (Reply(400), {}, 400, "replay"),
+    "402": (Reply(402), {}, 402, "replay"),
+    "402 with a rule": (Reply(402), RELEASE_ALL, 402, "replay"),
+    "408": (Reply(408), {}, 408, "interrupted"),
+    "412": (Reply(412), {}, 412, "replay"),
+    "429": (Reply(429, headers=RETRY_AFTER), {}, 429, "replay"),
+    "Http404": (Http404(), {}, 404, "replay"),
+    "PermissionDenied": (PermissionDenied(), {}, 403, "replay"),
+    "500": (Reply(500), {}, 500, "interrupted"),
+    "500 with a rule": (Reply(500), RELEASE_ALL, 500, "interrupted"),
+    "503 with Retry-After": (Reply(503, headers=RETRY_AFTER), {}, 503, "interrupted"),
+    "exception": (KeyError(), {}, 500, "interrupted"),
+    "exception with a rule": (KeyError(), RELEASE_ALL, 500, "interrupted"),
+    "deadlock": (OperationalError("deadlock detected"), {}, 500, "interrupted"),
+    "busy function": (InProgress(), {}, 500, "interrupted"),
 }
 
 
 @every_framework
-@pytest.mark.parametrize("writes", [False, True])
-def test_what_a_retry_gets(site, case, way, writes):
-    for name, (outcome, policy, *expected) in TABLE.items():
+def test_what_a_retry_gets(site, case, way):
+    for name, (outcome, policy, status, expected) in TABLE.items():
         with case(name):
-            handling = serve(site, ends(outcome, writes=writes), ends(Reply(201)), way=way, **policy)
+            handling = serve(site, ends(outcome), ends(Reply(201)), way=way, **policy)
             first, again = site.send(), site.send()
-            assert rows() == writes
-            if expected[writes] == "runs":
-                assert (again.status_code, handling.entered) == (201, 2)
-            elif expected[writes] == "replay":
-                assert (again.status_code, again["Idempotent-Replayed"]) == (first.status_code, "true")
+            assert (first.status_code, handling.entered) == (status, 1)
+            assert first.has_header("Retry-After") == (status in (429, 503))
+            if expected == "replay":
+                assert (again.status_code, again["Idempotent-Replayed"]) == (status, "true")
+                assert "Retry-After" not in again
             else:
                 assert_interrupted(again)
-                assert handling.entered == 1
+
+
+@wide
+def test_an_interruption_is_one_line_of_the_log_with_its_endpoint_and_cause(site, caplog):
+    serve(site, ends(Reply(408)))
+    site.send()
+    (line,) = [each.getMessage() for each in caplog.records if each.name == "django_idempotency"]
+    assert ("ways.Things" in line, "408" in line) == (True, True)
+
+
+@wide
+def test_a_write_in_a_thread_is_not_repeated(site):
+    serve(site, lambda call: in_thread(effect) and Reply(400))
+    assert ([site.send().status_code for _ in range(2)], rows()) == ([400, 400], 1)
+
+
+@wide
+def test_the_view_has_the_cursors_that_it_has_without_a_key(site):
+    """A tracer replaces ``cursor_factory`` for each connection, so a class that is made for each would leak."""
+
+    def look(call):
+        return Reply(201, [id(getattr(connection.connection, "cursor_factory", None)), connection.execute_wrappers])
+
+    serve(site, look, required=False)
+    assert site.send().json() == site.send(None).json()
+
+
+@wide
+@pytest.mark.parametrize("check", ["permission_classes", "throttle_classes"])
+def test_what_refuses_before_the_handler_costs_no_key(site, check):
+    answers = iter([False, True])
+
+    class Check(BasePermission, BaseThrottle):
+        def has_permission(self, request, view):
+            return next(answers)
+
+        allow_request = has_permission
+
+    site.add(viewset(succeeds, MODE, **{check: [Check]}))
+    assert (site.send().status_code in (403, 429), site.send().status_code) == (True, 201)
 
 
 def test_a_claim_whose_worker_is_gone_is_interrupted_and_no_sweeper_frees_it(site):
@@ -185,71 +227,85 @@ def test_a_claim_that_was_taken_over_from_leased_mode_is_interrupted_like_any_ot
     assert IdempotencyKey.objects.get().attempts == 2
 
 
-@wide
-@pytest.mark.parametrize("atomic_requests", [False, True])
-def test_a_write_that_was_rolled_back_leaves_the_key_free(site, in_atomic_requests, atomic_requests):
-    def refuses(call):
-        with transaction.atomic():
-            effect()
-            raise ValidationError("no")
-
-    in_atomic_requests(atomic_requests)
-    serve(site, refuses, succeeds)
-    assert [site.send().status_code for _ in range(3)] == [400, 201, 201]
-    assert rows() == 1
-
-
-@wide
-def test_a_write_stays_known_after_a_later_transaction_is_rolled_back(site):
-    def refuses(call):
-        with transaction.atomic():
-            effect()
-        with suppress(IntegrityError), transaction.atomic():
-            Group.objects.bulk_create([Group(name="twice"), Group(name="twice")])
-        return Reply(400)
-
-    serve(site, refuses)
-    first = site.send()
-    assert_replays(site.send(), first)
-    assert rows() == 1
-    assert vars(connection._connections["default"]).keys().isdisjoint({"commit", "rollback"})
-
-
-@wide
-def test_a_commit_whose_answer_is_lost_counts_as_a_write(site, monkeypatch):
-    def commit_and_fail(wrapper):
-        wrapper.connection.commit()
-        raise OperationalError
-
-    def asks_for_retry(call):
-        with monkeypatch.context() as patch, suppress(OperationalError):
-            patch.setattr(type(connection._connections["default"]), "_commit", commit_and_fail)
-            with transaction.atomic():
-                effect()
-        return Reply(503, headers=RETRY_AFTER)
-
-    serve(site, asks_for_retry)
-    assert site.send().status_code == 503
-    assert_interrupted(site.send())
-    assert rows() == 1
-
-
-@wide
-def test_a_refusal_after_a_write_may_be_corrected_and_stays_if_the_correction_fails(site):
-    handling = serve(site, ends(Reply(400), writes=True), succeeds)
+def test_a_refusal_may_be_corrected(site):
+    handling = serve(site, ends(Reply(400)), succeeds)
     site.send()
     corrected = site.send(body={"amount": "2"})
     assert_replays(site.send(body={"amount": "2"}), corrected)
-    assert (handling.entered, records()) == (2, 1)
+    assert (problem(site.send()), handling.entered, records()) == ("key-reused", 2, 1)
 
-    site.begin_again()
-    handling = serve(site, ends(Reply(400), writes=True), ends(KeyError()))
-    refused = site.send()
+
+@wide
+def test_every_request_meets_an_interrupted_correction_even_after_the_refusal_has_expired(site):
+    handling = serve(site, ends(Reply(400)), ends(KeyError()))
+    site.send()
     site.send(body={"amount": "2"})
-    assert_interrupted(site.send(body={"amount": "2"}))
-    assert_interrupted(site.send(body={"amount": "3"}))
-    assert_replays(site.send(), refused)
+    IdempotencyKey.objects.filter(state="sealed").delete()  # as the end of its retention would
+    age_by(timedelta(hours=23))
+    assert list(sweep("default", limit=10)) == []
+    for body in (BODY, {"amount": "2"}, {"amount": "3"}):
+        assert_interrupted(site.send(body=body))
     assert handling.entered == 2
+
+
+@wide
+def test_every_request_gets_409_while_a_correction_runs(site):
+    def lets_others_try(call):
+        sent = [in_thread(site.send, body=body) for body in (BODY, {"amount": "2"}, {"amount": "3"})]
+        return Reply(201, [problem(each) for each in sent])
+
+    serve(site, ends(Reply(400)), lets_others_try, duplicates_wait=False)
+    site.send()
+    assert site.send(body={"amount": "2"}).json() == ["in-progress"] * 3
+
+
+@wide
+def test_a_correction_that_is_stopped_before_its_view_does_not_free_the_refused_request(site, monkeypatch):
+    def fail(connection):
+        raise OutcomeUnknown
+
+    handling = serve(site, ends(Reply(400)), succeeds)
+    site.send()
+    with monkeypatch.context() as patch:
+        patch.setattr(at_most_once, "require_replicated", fail)
+        assert problem(site.send(body={"amount": "2"})) == "store-unavailable"
+    assert_interrupted(site.send())
+    assert handling.entered == 1
+
+
+@wide
+@pytest.mark.parametrize("status", [412, 428])
+@pytest.mark.parametrize("header", ["If-Match", "If-None-Match", "If-Unmodified-Since"])
+def test_another_precondition_corrects_the_refusal_of_a_precondition(site, header, status):
+    handling = serve(site, ends(Reply(status)), ends(Reply(status)), succeeds)
+    sent = [site.send(headers={header: tag}) for tag in ("1", "1", "2", "1", "2", "3", "1")]
+    assert [each.status_code for each in sent] == [*[status] * 5, 201, 201]
+    assert handling.entered == 3
+
+
+@wide
+def test_another_precondition_corrects_no_other_refusal(site):
+    handling = serve(site, ends(Reply(400)), ends(Reply(412)), succeeds)
+    site.send(headers={"If-Match": "1"})
+    assert site.send(headers={"If-Match": "2"}).status_code == 400
+    assert site.send(body={"amount": "2"}, headers={"If-Match": "2"}).status_code == 412
+    assert (problem(site.send(headers={"If-Match": "3"})), handling.entered) == ("key-reused", 2)
+
+
+@wide
+@every_framework
+def test_events_are_sent_as_they_come_and_a_retry_gets_410(site, way):
+    made = []
+
+    def events():
+        for number in range(2):
+            made.append(number)
+            yield f"data: {number}\n\n"
+
+    handling = serve(site, lambda call: StreamingHttpResponse(events(), content_type="text/event-stream"), way=way)
+    first = site.send()
+    assert (made, problem(site.send())) == ([], "response-not-stored")
+    assert (first.getvalue(), handling.entered) == (b"data: 0\n\ndata: 1\n\n", 1)
 
 
 class AnswersExceptions(MiddlewareMixin):
@@ -258,21 +314,11 @@ class AnswersExceptions(MiddlewareMixin):
 
 
 @wide
-@pytest.mark.parametrize(("error", "statuses"), [("timed out", [400, 400]), ("busy", [503, 201])])
-def test_an_exception_that_a_middleware_answers_runs_again_only_if_it_asks_for_that(site, settings, error, statuses):
+@pytest.mark.parametrize(("error", "statuses"), [("timed out", [400, 400]), ("busy", [503, 500])])
+def test_an_exception_that_a_middleware_answers_does_not_run_again(site, settings, error, statuses):
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.AnswersExceptions"]
     serve(site, ends(TimeoutError(error)), succeeds, way=function)
     assert [site.send().status_code for _ in range(2)] == statuses
-
-
-@wide
-def test_the_replay_of_a_function_under_once_is_no_write(site):
-    @once(key="{number}", name="tests.at_most_once.look_up")
-    def look_up(number):
-        return number
-
-    serve(site, lambda call: Reply(503, look_up(1), RETRY_AFTER), succeeds)
-    assert [site.send().status_code for _ in range(2)] == [503, 201]
 
 
 @wide
@@ -358,7 +404,7 @@ def test_a_retry_of_an_interrupted_request_logs_no_error(site, caplog):
 
 @wide
 @pytest.mark.parametrize("start", ["delay", "stage"])
-def test_a_task_leaves_at_once_and_counts_as_a_write(site, start):
+def test_a_task_leaves_at_once_and_is_not_sent_again(site, start):
     def refuses(call):
         notify.delay() if start == "delay" else stage(notify)
         assert Worker(app).next() is not None
@@ -382,28 +428,6 @@ def test_a_function_under_once_commits_by_itself(site):
     serve(site, fails)
     assert [site.send(key).status_code for key in ("one", "another")] == [500, 500]
     assert rows() == 1
-
-
-@wide
-@on_postgresql
-def test_the_tenant_that_the_authentication_has_set_reaches_the_view(site, in_atomic_requests):
-    class ChoosesTenant(SessionAuthentication):
-        def authenticate(self, request):
-            with connection.cursor() as cursor:
-                cursor.execute("SET LOCAL app.tenant = 'acme'")
-                cursor.execute("SELECT set_config(%s, %s, true)", ["app.plan", "gold"])
-            return super().authenticate(request)
-
-    def read_settings():
-        with connection.cursor() as cursor:
-            cursor.execute("SELECT current_setting('app.tenant', true), current_setting('app.plan', true)")
-            return list(cursor.fetchone())
-
-    in_atomic_requests()
-    site.add(viewset(lambda call: Reply(201, read_settings()), MODE, authentication_classes=[ChoosesTenant]))
-    assert site.send().json() == ["acme", "gold"]
-    assert read_settings() == ["", ""]
-    assert connection.execute_wrappers == []
 
 
 @wide

@@ -79,26 +79,13 @@ class Traces:
     outside: list
 
 
-def expect_of_retry(response, world, *, has_written):
-    """Return what the manual promises a retry in AT_MOST_ONCE mode, from how the view ends without a key."""
-    status, asks_for_retry = response.status_code, response.has_header("Retry-After")
-    if status == 503 and asks_for_retry and not has_written:
-        return "a new run"
-    if status >= 500:
-        return "interrupted"
-    if response.content == b"no status":  # Such an exception may have been a crash.
-        return "a replay"
-    may_pass_later = status in (400, 401, 403, 404, 412, 423, 428, 429) or asks_for_retry or world.has_failed_query
-    return "a new run" if status >= 400 and may_pass_later and not has_written else "a replay"
-
-
 def describe(response):
     """Without ``Vary``: the scope of a key reads the session, so Django adds ``Cookie`` to it."""
     return response.status_code, response.content, {name: value for name, value in response.items() if name != "Vary"}
 
 
 @pytest.mark.wide
-def test_at_most_once_a_first_attempt_is_as_without_a_key_and_only_a_released_key_runs_again(
+def test_at_most_once_a_first_attempt_is_as_without_a_key_and_no_retry_runs(
     site, case, worker, task, world, in_atomic_requests
 ):
     def take_traces():
@@ -119,23 +106,16 @@ def test_at_most_once_a_first_attempt_is_as_without_a_key_and_only_a_released_ke
                 in_atomic_requests(alias in made.atomic_aliases, alias)
             view = world.watch(made.view)
             site.add(WAYS[made.way](view, {"mode": IdempotencyMode.AT_MOST_ONCE, "required": False}))
-            untouched = begin()
+            begin()
             without_key, traces = site.send(None), take_traces()
-            has_written = (traces.rows, traces.second_rows) != (untouched.rows, []) or bool(traces.tasks)
-            expected = expect_of_retry(without_key, world, has_written=has_written)
 
             begin()
             first = site.send()
             assert (describe(first), take_traces()) == (describe(without_key), traces)
 
             retry, after_retry = site.send(), take_traces()
-            got = "a new run" if after_retry.outside else "a replay" if REPLAYED in retry else problem(retry)
-            assert got == expected
-            if got == "a new run":
-                assert (describe(retry), after_retry) == (describe(first), traces)
-                continue
             assert after_retry == Traces(traces.rows, traces.second_rows, Counter(), [])
-            if got == "a replay":
-                assert (retry.status_code, retry.content) == (first.status_code, first.content)
+            if first.status_code >= 500 or first.status_code == 408:
+                assert (problem(retry), retry.get("Retry-After")) == ("interrupted", None)
             else:
-                assert (retry.status_code, retry.get("Retry-After")) == (500, None)
+                assert (retry.status_code, retry.content, retry[REPLAYED]) == (first.status_code, first.content, "true")

@@ -69,14 +69,13 @@ def test_killed_workers_end_in_interrupted_although_the_retention_is_short(check
     assert not TRANSACTION.search(str(report))
 
 
-def test_a_rule_that_lets_a_crashed_view_run_again_fails_the_check(check, transactional_db):
+def test_a_rule_that_releases_lets_no_crashed_view_run_again(check, transactional_db):
     def notify(request):
         mail.send_mail("Label", "", None, ["ann@example.com"])
         return JsonResponse({})
 
     view = at_most_once(notify, outcomes=OutcomeRules(by_exception={Exception: Decision.RELEASE}))
-    with pytest.raises(AssertionError, match="After a crash, the retry has an effect"):
-        check(view, effects=lambda: len(mail.outbox))
+    assert list_retries(check(view, effects=lambda: len(mail.outbox))) == ["its retry: 500. Effects: 1"]
 
 
 def test_a_layer_that_hides_the_status_of_interrupted_fails_the_check(check, transactional_db):

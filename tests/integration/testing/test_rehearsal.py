@@ -19,10 +19,10 @@ DJANGO = ["-m", "django", "test", "rehearsed.cases"]
 EXPECTED = {
     "Orders:create:POST": "replayed",
     "Orders:upload:POST": "replayed",
-    "Orders:decline:POST": "replayed",
+    "Orders:decline:POST": "not tried: no request succeeded",
     "Orders:timely:POST": "replayed",
-    "kept_pin:POST": "replayed",
-    "Orders:raised:POST": "replayed",
+    "kept_pin:POST": "not tried: no request succeeded",
+    "Orders:raised:POST": "not tried: no request succeeded",
     "Orders:early:POST": "replayed",
     "Orders:pin:POST": "replayed",
     "Orders:rolled_back:POST": "not tried: no request succeeded",
@@ -88,7 +88,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 10 replayed, 6 not tried, 2 ran twice, " in listing
+    assert "Endpoints: 7 replayed, 9 not tried, 2 ran twice, " in listing
     assert "Orders:durable:POST\n    warned: " in listing
 
 
@@ -132,13 +132,15 @@ def test_a_rehearsal_blames_no_transaction_in_at_most_once_mode(run):
         "caught": "replayed",
         "misusing": "not tried: no request succeeded",
         "Hiding": "not tried: no request succeeded",
+        "refusing": "not tried: no request succeeded",
+        "Declining": "not tried: no request succeeded",
     }
-    assert "Endpoints: 3 replayed, 2 not tried." in listing
+    assert "Endpoints: 3 replayed, 4 not tried." in listing
 
 
 def test_ordinary_tests_of_healthy_views_pass_a_rehearsal_without_an_alarm(run):
     listing = run("-m", "django", "test", "rehearsed.ordinary")
-    assert "Endpoints: 8 replayed, 1 not tried, 1 warned." in listing
+    assert "Endpoints: 7 replayed, 2 not tried, 1 warned." in listing
     assert re.findall(r"(\w+):POST\n(?:    .*\n)*?    warned", listing) == ["contact"]  # It refuses anonymous callers.
 
 

@@ -7,6 +7,7 @@ DATABASE_PATHS = (
     "tests/acceptance/concurrency",
     "tests/acceptance/crash",
     "tests/acceptance/scenarios/test_at_most_once.py",
+    "tests/acceptance/scenarios/test_at_most_once_atomic_requests.py",
     "tests/acceptance/scenarios/test_atomic_requests.py",
     "tests/acceptance/scenarios/test_commits.py",
     "tests/acceptance/scenarios/test_generated_views.py",

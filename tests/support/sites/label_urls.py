@@ -74,8 +74,9 @@ async def async_stream(request):
 
 
 @csrf_exempt
-def closed(request):
-    return HttpResponse(status=503, headers={"Retry-After": "1"})
+def answers(request, status):
+    buy(shipment_of(request))
+    return HttpResponse(status=status, headers={"Retry-After": "1"})
 
 
 def by_schema(request):
@@ -92,7 +93,7 @@ urlpatterns = [
             path("async/", awaiting),
             path("stream/", stream),
             path("async-stream/", async_stream),
-            path("closed/", closed),
+            path("answers/<int:status>/", answers),
         ],
         **POLICY,
     ),

@@ -7,6 +7,7 @@ from django.db import IntegrityError, transaction
 from django.http import JsonResponse
 from django.test import TransactionTestCase, override_settings
 from django.urls import path
+from rest_framework.exceptions import ValidationError
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
@@ -46,8 +47,23 @@ class Hiding(APIView):
         return Response({"error": True})
 
 
+def refusing(request):
+    return JsonResponse({}, status=400)
+
+
+class Declining(Hiding):
+    def post(self, request):
+        raise ValidationError
+
+
+FUNCTIONS = (early, durable, caught, misusing, refusing)
+
 urlpatterns = protect(
-    [*(path(view.__name__, view) for view in (early, durable, caught, misusing)), path("hiding", Hiding.as_view())],
+    [
+        *(path(view.__name__, view) for view in FUNCTIONS),
+        path("hiding", Hiding.as_view()),
+        path("declining", Declining.as_view()),
+    ],
     mode="at_most_once",
 )
 
@@ -57,6 +73,6 @@ class Views(TransactionTestCase):
     def test_each_view_answers_as_without_a_key(self):
         self.client.force_login(User.objects.create(username="customer"))
         self.client.raise_request_exception = False
-        names = ("early", "durable", "caught", "misusing", "hiding")
+        names = ("early", "durable", "caught", "misusing", "hiding", "refusing", "declining")
         statuses = [self.client.post(f"/{name}").status_code for name in names]
-        assert statuses == [200, 200, 200, 500, 200], statuses
+        assert statuses == [200, 200, 200, 500, 200, 400, 200], statuses

@@ -1,7 +1,4 @@
-"""Workers of 1.0.0 beside today's, and after a rollback, with and without ENCRYPTION_KEYS.
-
-They share every record but those of AT_MOST_ONCE mode, which they must neither release nor run again.
-"""
+"""Workers of the latest release beside today's, and after a rollback, with and without ENCRYPTION_KEYS."""
 
 import signal
 from contextlib import ExitStack
@@ -20,13 +17,14 @@ pytestmark = pytest.mark.wide
 each_side = pytest.mark.parametrize("first", ["old", "new"])
 each_earlier_mode = pytest.mark.parametrize("path", [f"/drf/was_{mode}/" for mode in ("atomic", "leased", "phased")])
 
-AFTER_RETENTION = 3 * 24 * 60
+AT_MOST_ONCE = "/drf/was_atomic/"
 
 
 @pytest.fixture(scope="module")
 def deployment(release, folder):
     """Two workers of each side. The "dying" ones never serve themselves, so they have no threads and can fork."""
-    codes = {"old": release("1.0.0"), "new": ROOT, "dying old": release("1.0.0"), "dying new": ROOT}
+    codes = {"old": release("latest"), "new": ROOT, "format 8": release(8)}  # The last lacks AT_MOST_ONCE mode.
+    codes |= {f"dying {name}": code for name, code in codes.items()}
     with scratch_database(folder) as database, ExitStack() as stack:
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("SHOP_URLS", "shop.reserved")
@@ -67,79 +65,66 @@ def assert_retries_run_nothing(sides, case, answer):
     assert count_effects(sides, case["key"]) == effects
 
 
-def assert_old_side_leaves_alone(sides, case):
-    """Try each way in which 1.0.0 could free the key of an unfinished record."""
-    sides.old.ask("sweep")
-    sides.old.ask("prune")
-    assert "another version" in (sides.old.ask("release", key=sides.key) or "released")
-    assert sides.old.ask("post", **case)["status"] == 503
-    assert sides.key in sides.new.ask("in_flight")
-    assert count_effects(sides) == {"run": 1}
+def assert_interrupted(sides, case, runs=1):
+    for side in (sides.old, sides.new):
+        side.ask("sweep")
+        side.ask("prune")
+        answer = side.ask("post", **case)
+        assert (answer["status"], "#interrupted" in answer["body"], count_effects(sides)) == (500, True, {"run": runs})
 
 
-def assert_interrupted(sides, case):
-    answer = sides.new.ask("post", **case)
-    assert (answer["status"], "#interrupted" in answer["body"], count_effects(sides)) == (500, True, {"run": 1})
+@pytest.mark.parametrize("status", [201, 400, 412, 429])
+def test_no_side_runs_a_recorded_request_of_at_most_once_mode_again(sides, status):
+    case = cases.request(sides.key, f"{AT_MOST_ONCE}?status={status}")
+    assert_retries_run_nothing(sides, case, sides.new.ask("post", **case))
 
 
-@each_earlier_mode
-def test_the_old_side_leaves_a_running_request_of_at_most_once_mode_to_its_owner(sides, path):
-    case = cases.request(sides.key, path)
-    assert sides.new.ask("post", pause_in="run", **case) == "paused"
-    try:
-        sides.old.ask("sweep")
-        refusal = sides.old.ask("release", key=sides.key)
-        duplicate = sides.old.ask("post", **case)
-    finally:
-        answer = sides.new.ask("go on")
-    assert refusal
-    assert (duplicate["status"], answer["status"]) == (503, 201)
-    assert (sides.new.ask("post", **case), count_effects(sides)) == (replay_of(answer), {"run": 1})
-
-
-@pytest.mark.parametrize(("mode", "end"), [("atomic", "kill"), ("leased", "5xx"), ("phased", "kill")])
-def test_the_old_side_never_frees_an_interrupted_key_even_after_its_retention(sides, mode, end):
-    case = cases.request(sides.key, f"/drf/was_{mode}/?status=502")
+@pytest.mark.parametrize("end", ["kill", 408, 503])
+def test_no_side_runs_an_interrupted_request_again(sides, end):
+    case = cases.request(sides.key, f"{AT_MOST_ONCE}?status={end}")
     if end == "kill":
         die_in("run", sides, "new", case)
     else:
-        assert sides.new.ask("post", **case)["status"] == 502
-    assert_old_side_leaves_alone(sides, case)
+        assert sides.new.ask("post", **case)["status"] == end
     sides.old.ask("age_claims", minutes=60)  # Any other claim would be stale by now.
-    assert_old_side_leaves_alone(sides, case)
     assert_interrupted(sides, case)
 
-    sides.old.ask("age_claims", minutes=AFTER_RETENTION)
-    assert_old_side_leaves_alone(sides, case)
-    # The old sweeper has taken a lease in order to read the record, and the retention counts from the end of that.
-    assert_interrupted(sides, case)
-    sides.old.ask("age_claims", minutes=AFTER_RETENTION)
-    sides.new.ask("sweep")
-    assert sides.key not in sides.new.ask("in_flight")
+
+@each_side
+def test_no_side_runs_an_interrupted_correction_again(sides, first):
+    refused, corrected = (cases.request(sides.key, f"{AT_MOST_ONCE}?status={status}") for status in (400, 201))
+    assert sides.new.ask("post", **refused)["status"] == 400
+    die_in("run", sides, first, corrected)
+    assert_interrupted(sides, corrected, runs=2)
+    if first == "new":  # The old side leaves the refusal in its place.
+        assert_interrupted(sides, refused, runs=2)
+
+
+@each_side
+def test_a_running_correction_keeps_the_other_side_waiting(sides, first):
+    refused, corrected = (cases.request(sides.key, f"{AT_MOST_ONCE}?status={status}") for status in (400, 201))
+    owner, other = (sides.old, sides.new) if first == "old" else (sides.new, sides.old)
+    sides.new.ask("post", **refused)
+    assert owner.ask("post", pause_in="run", **corrected) == "paused"
+    try:
+        duplicate = other.ask("post", **corrected)
+    finally:
+        answer = owner.ask("go on")
+    assert (duplicate["status"], answer["status"], count_effects(sides)) == (409, 201, {"run": 2})
+    assert_retries_run_nothing(sides, corrected, answer)
 
 
 @each_earlier_mode
-def test_the_old_side_never_runs_a_sealed_request_of_at_most_once_mode_again(sides, path):
+def test_a_view_that_now_has_at_most_once_mode_replays_what_its_earlier_mode_has_answered(sides, path):
     case = cases.request(sides.key, path)
-    answer = sides.new.ask("post", **case)
-    for command in ("sweep", "prune"):
-        sides.old.ask(command)
-    assert sides.old.ask("release", key=sides.key)
-    assert (answer["status"], sides.old.ask("post", **case)["status"]) == (201, 503)
-    assert (sides.new.ask("post", **case), count_effects(sides)) == (replay_of(answer), {"run": 1})
-
-
-@each_earlier_mode
-def test_a_view_that_now_has_at_most_once_mode_replays_what_the_old_side_has_answered(sides, path):
-    case = cases.request(sides.key, path)
-    answer = sides.old.ask("post", **case)
+    answer = sides.workers["format 8"].ask("post", **case)
     assert answer["status"] == 201
     assert_retries_run_nothing(sides, case, answer)
 
 
 def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(sides):
     case = cases.request(sides.key, "/drf/was_phased/")
-    die_in("capture", sides, "old", case)
+    die_in("capture", sides, "format 8", case)
     sides.new.ask("post", **case)
     sides.new.ask("sweep")
     assert sides.new.ask("post", **case)["status"] == 201
@@ -148,9 +133,8 @@ def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_a
 
 def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(sides):
     case = cases.request(sides.key, "/drf/was_leased/")
-    die_in("run", sides, "old", case)
+    die_in("run", sides, "format 8", case)
     die_in("run", sides, "new", case)
-    assert_old_side_leaves_alone(sides, case)
     assert_interrupted(sides, case)
 
 
@@ -179,7 +163,7 @@ each_finish = pytest.mark.parametrize("how", ["retry", "sweep"])
 def finish(sides, case, first, how):
     """Let the other side finish an operation that has died in its capture. Return the response."""
     finisher = "new" if first == "old" else "old"
-    assert sides.new.ask("request_line_of", key=sides.key) == (f"POST {case['path']}" if first == "new" else None)
+    assert sides.new.ask("request_line_of", key=sides.key) == f"POST {case['path']}"
     if how == "retry":
         assert sides.workers[finisher].ask("post", **case)["status"] == 201
     else:
@@ -232,13 +216,13 @@ def test_a_held_task_is_sent_once_by_the_other_side_and_never_if_it_is_in_doubt(
     holder.ask("discard_tasks")
 
 
-def test_a_rollback_passes_its_checks_serves_new_keys_and_keeps_the_records_of_format_9(sides):
+def test_a_rollback_passes_its_checks_serves_new_keys_and_keeps_the_new_records(sides):
     before, after = (cases.request(f"{sides.key}-{when}", "/drf/default/") for when in ("before", "after"))
-    interrupted = cases.request(sides.key, "/drf/was_atomic/?status=502")
+    interrupted = cases.request(sides.key, f"{AT_MOST_ONCE}?status=502")
     answer = sides.new.ask("post", **before)
     assert sides.new.ask("post", **interrupted)["status"] == 502
     sides.old.ask("migrate")
-    assert_old_side_leaves_alone(sides, interrupted)
+    assert_interrupted(sides, interrupted)
     assert_retries_run_nothing(sides, before, answer)
     answer = sides.old.ask("post", **after)
     assert answer["status"] == 201
