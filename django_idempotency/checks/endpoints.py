@@ -25,8 +25,8 @@ def check_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             yield build_message(
                 "W083",
                 f"protect() has left the view as it is, so a retry runs again. {each.omission.reason}",
-                "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in "
-                "exclude, or its URL in IDEMPOTENCY['UNPROTECTED'].",
+                f"{each.omission.advice} If it needs no protection, name it in exclude, or its URL in "
+                "IDEMPOTENCY['UNPROTECTED'].",
                 each.view,
             )
         elif each.needs_protection and reports_all:

@@ -58,6 +58,7 @@ def find_view_faults() -> list[MessageGroup]:
         from ..preconditions.checks import check_chosen_ids
 
         faults += check_chosen_ids(in_use)
+    faults += views.check_unnamed_modes(in_use)
     faults += views.check_outer_transactions(in_use)
     faults += views.check_revision_middleware(in_use)
     for protection in protections:

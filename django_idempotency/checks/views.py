@@ -50,6 +50,23 @@ def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
             yield build_message("E020", f"It {what}, which has no effect.", hint, where)
 
 
+def check_unnamed_modes(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+    """Report a view below ``protect()`` whose own policy names no mode, and so takes that of the settings."""
+    for view in views:
+        expected = view.mode_of_urls
+        for protection in protections_of([view]) if expected else ():
+            policy, own = resolve_policy(protection), protection.policy
+            if isinstance(policy, str) or own.mode or expected in (None, policy.mode):
+                continue
+            if expected is not IdempotencyMode.AT_MOST_ONCE or not own.needs_rollback(policy.rollback_on_exception):
+                yield build_message(
+                    "W088",
+                    f"Its own policy names no mode, so it has {policy.mode.name}, and not that of protect() around it.",
+                    f'Give its policy mode="{expected.value}", or mode="{policy.mode.value}" if you mean that.',
+                    protection.view,
+                )
+
+
 def check_outer_transactions(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     for view in filter(_may_be_protected, views):
         for name, aliases in _find_outer_transactions(view).items():

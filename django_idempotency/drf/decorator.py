@@ -11,9 +11,10 @@ from asgiref.sync import iscoroutinefunction
 from rest_framework.views import APIView
 
 from ..core.policy import IdempotencyPolicy, build_policy
+from ..http.instances import guard_of, is_decorated
 from ..http.layers import is_dummy
-from ..http.subclasses import build_subclass, find_argument_taker, is_decorated, rebuild_view
 from ..http.validation import ASYNC_REST, is_ninja_operation
+from .instances import protect_api_view
 from .mixin import IdempotencyMixin
 from .policies import Mark, require_mark_applied
 
@@ -91,9 +92,8 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
         raise TypeError(f"{cls.__name__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__name__} is a viewset: inherit IdempotencyMixin instead.")
-    if taker := find_argument_taker(cls, APIView.__mro__):
-        raise TypeError(f"{cls.__name__} has {taker} of its own: inherit IdempotencyMixin instead.")
+    if guard_of(view):
+        raise TypeError(f"{cls.__name__} is protected already: give all fields to one @idempotent.")
     if is_decorated(view, cls):
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
-    policy = mark.override(getattr(cls, "idempotency_policy", None))
-    return rebuild_view(view, cls, build_subclass(cls, IdempotencyMixin, idempotency_policy=policy))
+    return protect_api_view(view, cls, mark.override(getattr(cls, "idempotency_policy", None)))

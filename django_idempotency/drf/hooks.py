@@ -149,4 +149,4 @@ def has_key_hook(view: Hooks) -> bool:
 def overrides(cls: type, name: str) -> bool:
     """Return whether ``cls`` overrides ``name``, which is an attribute of the mixin or of ``APIView``."""
     original = getattr(Hooks, name, None) or getattr(APIView, name)
-    return getattr(cls, name) is not original
+    return getattr(cls, name, original) is not original

@@ -6,6 +6,7 @@ To follow a request, read ``guard.py``, then ``run_once`` in ``http/lifecycle.py
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from inspect import getattr_static, isfunction
 from typing import Any
 
@@ -27,7 +28,7 @@ from .custom_dispatch import require_guard
 from .guard import Guard
 from .hooks import Hooks, overrides
 from .patching import DEFERRED_GUARD, is_guarded
-from .policies import actions_of, find_called, find_marks, mark_of
+from .policies import UNSAFE_HANDLERS, actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
 
 
@@ -42,8 +43,7 @@ class IdempotencyMixin(Hooks):
         super().__init_subclass__(**kwargs)
         _validate_order(cls)
         _validate_nothing_hidden(cls)
-        if not isinstance(cls.idempotency_policy, IdempotencyPolicy | None):
-            raise TypeError(f"{cls.__name__}.idempotency_policy must be an IdempotencyPolicy or None.")
+        validate_policy(cls, cls.idempotency_policy)
         _validate_marks(cls)
         hook = getattr_static(cls, "get_idempotency_key")
         if isfunction(hook) and find_misfit(hook, "self", "request", "policy"):
@@ -56,37 +56,50 @@ class IdempotencyMixin(Hooks):
             # Django copies decorators' attributes from dispatch to the view. Ours must not hide those of a base class.
             for name, value in vars(super().dispatch).items():
                 vars(view).setdefault(name, value)
-        _validate_handlers(cls, getattr(view, "actions", None))
+        validate_handlers(cls, getattr(view, "actions", None))
         show_contract(cls)
         return view
 
     def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        in_header = has_key(request)
-        elsewhere = not in_header and _may_have_key_elsewhere(self)
-        # A plain GET is almost never protected, so leave the view unpatched until initial() has shown whether it is.
-        defer = not (in_header or elsewhere) and _is_plain_read(self, request, super().dispatch, super().initial)
-        # Authentication and permissions may read the body before it is known which policy an override chooses.
-        if in_header or elsewhere or (not defer and overrides(type(self), "get_idempotency_policy")):
-            keep_readable(request)
-        guard = Guard(self, request, args, kwargs, key_elsewhere=elsewhere)
-        try:
-            return guard.serve(guard.call, super().dispatch, defer)
-        finally:
-            guard.restore_view()
+        # An override of initial() goes on after that of the mixin, where the guard would not notice what it does.
+        is_last = getattr(self.initial, "__func__", None) is IdempotencyMixin.initial
+        return guard_dispatch(self, super().dispatch, super().initial if is_last else None, request, *args, **kwargs)
 
     def initial(self, request: Request, *args: Any, **kwargs: Any) -> None:
-        deferred = vars(self).pop(DEFERRED_GUARD, None)
-        try:
-            super().initial(request, *args, **kwargs)
-        finally:
-            if deferred is not None:
-                deferred.guard_if_needed(request)
-        # Without a guard, a dispatch() of the project may have bypassed the one above.
-        if not is_guarded(self) and (has_key(request, elsewhere=_may_have_key_elsewhere(self)) or _verifies(self)):
-            require_guard(self, request)
+        guard_initial(self, super().initial, request, *args, **kwargs)
 
 
-def _is_plain_read(view: IdempotencyMixin, request: HttpRequest, next_dispatch: Any, next_initial: Any) -> bool:
+def guard_dispatch(
+    view: Hooks, dispatch: Any, initial: Any, /, request: HttpRequest, *args: Any, **kwargs: Any
+) -> HttpResponseBase:
+    """:param initial: what ``guard_initial`` will call, or None if the project's code runs after that."""
+    in_header = has_key(request)
+    elsewhere = not in_header and _may_have_key_elsewhere(view)
+    # A plain GET is almost never protected, so leave the view unpatched until initial() has shown whether it is.
+    defer = not (in_header or elsewhere) and _is_plain_read(request, dispatch, initial)
+    # Authentication and permissions may read the body before it is known which policy an override chooses.
+    if in_header or elsewhere or (not defer and overrides(type(view), "get_idempotency_policy")):
+        keep_readable(request)
+    guard = Guard(view, request, args, kwargs, key_elsewhere=elsewhere)
+    try:
+        return guard.serve(guard.call, dispatch, defer)
+    finally:
+        guard.restore_view()
+
+
+def guard_initial(view: Hooks, initial: Any, /, request: Request, *args: Any, **kwargs: Any) -> None:
+    deferred = vars(view).pop(DEFERRED_GUARD, None)
+    try:
+        initial(request, *args, **kwargs)
+    finally:
+        if deferred is not None:
+            deferred.guard_if_needed(request)
+    # Without a guard, a dispatch() of the project may have bypassed that of the mixin.
+    if not is_guarded(view) and (has_key(request, elsewhere=_may_have_key_elsewhere(view)) or _verifies(view)):
+        require_guard(view, request)
+
+
+def _is_plain_read(request: HttpRequest, next_dispatch: Any, next_initial: Any) -> bool:
     """Return ``True`` for a safe request without a body, whose handler is chosen right after the mixin's ``initial``.
 
     A custom ``dispatch`` or ``initial`` could turn a GET into a POST where the mixin would not notice it in time.
@@ -96,29 +109,36 @@ def _is_plain_read(view: IdempotencyMixin, request: HttpRequest, next_dispatch: 
         and not read_length(request)
         and getattr(next_dispatch, "__func__", None) is APIView.dispatch
         and getattr(next_initial, "__func__", None) is APIView.initial
-        and getattr(view.initial, "__func__", None) is IdempotencyMixin.initial
     )
 
 
-def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
+def _may_have_key_elsewhere(view: Hooks) -> bool:
     """Return whether a request may need its body kept although it has no key header: for its key, or a signature."""
-    cls: type = type(view)
-    if overrides(cls, "get_idempotency_key"):
-        return True
-    names = actions_of(view).values() or [method.lower() for method in UNSAFE_METHODS]
-    policies = [view.idempotency_policy]
-    for name in names:
-        policies += [mark.policy for mark in find_marks(cls, name)]
-    declared = [policy for policy in policies if policy is not None]
-    return any(policy.key is not None or policy.verify is not None for policy in declared)
+    names = tuple(actions_of(view).values())
+    return _reads_request(view.idempotency_policy) or _may_class_have_key_elsewhere(type(view), names)
 
 
-def _verifies(view: IdempotencyMixin) -> bool:
+@lru_cache(maxsize=1024)  # Each GET asks.
+def _may_class_have_key_elsewhere(cls: type, actions: tuple[str, ...]) -> bool:
+    marks = [mark for name in actions or UNSAFE_HANDLERS for mark in find_marks(cls, name)]
+    return overrides(cls, "get_idempotency_key") or any(_reads_request(mark.policy) for mark in marks)
+
+
+def _reads_request(policy: IdempotencyPolicy | None) -> bool:
+    return policy is not None and (policy.key is not None or policy.verify is not None)
+
+
+def _verifies(view: Hooks) -> bool:
     # A handler with a policy of its own refuses to run without a guard anyway.
     return view.idempotency_policy is not None and view.idempotency_policy.verify is not None
 
 
 # --- validation when a view class is defined ---
+
+
+def validate_policy(cls: type, policy: object) -> None:
+    if not isinstance(policy, IdempotencyPolicy | None):
+        raise TypeError(f"{cls.__name__}.idempotency_policy must be an IdempotencyPolicy or None.")
 
 
 def _validate_order(cls: type) -> None:
@@ -163,7 +183,7 @@ def _validate_marks(cls: type) -> None:
             )
 
 
-def _validate_handlers(cls: type, actions: Mapping[str, str] | None) -> None:
+def validate_handlers(cls: type, actions: Mapping[str, str] | None) -> None:
     """:raises TypeError: a handler is asynchronous, or a decorator of it checks access, which a replay would skip."""
     handlers = {method.lower(): method.lower() for method in ("GET", *UNSAFE_METHODS)} | dict(actions or {})
     # One asynchronous method of any name makes a whole viewset of adrf asynchronous.

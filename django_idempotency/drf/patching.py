@@ -16,6 +16,7 @@ from django.utils import functional
 from rest_framework.request import Request
 from rest_framework.views import APIView
 
+from ..http.instances import GuardedHandler
 from .policies import UNSAFE_HANDLERS
 
 Handler = Callable[..., HttpResponseBase]
@@ -62,8 +63,8 @@ class ViewPatches:
             if _is_property(cls, method) and method != str(self._request.method).lower():
                 continue
             handler = getattr(view, method, None)
-            if callable(handler) and not isinstance(handler, _GuardedHandler):
-                setattr(view, method, _GuardedHandler(handle, method, handler))
+            if callable(handler) and not isinstance(handler, GuardedHandler):
+                setattr(view, method, GuardedHandler(handle, method, handler))
                 self._replaced.add(method)
 
     def defer(self, guard: object) -> None:
@@ -86,12 +87,3 @@ def _is_property(cls: type, name: str) -> bool:
 
 def is_guarded(view: APIView) -> bool:
     return "handle_exception" in vars(view)
-
-
-class _GuardedHandler(partial[HttpResponseBase]):
-    # Calls the guard with a handler, and has the attributes of the handler, which permissions may read.
-    __doc__ = property(lambda self: self.args[1].__doc__)
-
-    # functools.wraps would copy the attributes for each request, which takes several times as long.
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.args[1], name)

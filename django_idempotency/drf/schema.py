@@ -6,7 +6,6 @@ The *contract* is what protection adds to an operation in OpenAPI: the key's hea
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from copy import copy, deepcopy
 from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
@@ -15,7 +14,6 @@ from rest_framework.schemas.inspectors import ViewInspector
 
 from ..conf import current
 from ..core.policy import ResolvedPolicy
-from .hooks import Hooks
 from .policies import actions_of, find_plan_with_key
 
 if TYPE_CHECKING:
@@ -29,26 +27,6 @@ def show_contract(cls: type[APIView]) -> None:
     """Let each instance of a view class have a schema that shows the contract."""
     if isinstance(getattr_static(cls, "schema"), ViewInspector) and _may_use_spectacular(cls):
         cls.schema = _SchemaDescriptor(vars(cls).get("schema"))  # type: ignore[assignment]
-
-
-def inherit_extension(subclass: type[APIView], original: Any, protect: Callable[[type], type]) -> None:
-    """Let an ``OpenApiViewExtension`` of a class, which ignores subclasses, also describe the one that replaces it.
-
-    :param original: a view of the replaced class.
-    """
-    if not _may_use_spectacular(subclass) or "drf_spectacular.openapi" not in sys.modules:
-        return
-    from drf_spectacular.extensions import OpenApiViewExtension
-
-    def view_replacement(self: object) -> type:
-        # drf-spectacular 0.28 looks an extension up by the class.
-        extension = OpenApiViewExtension.get_match(original if hasattr(self, "target_callback") else original.cls)
-        described: Any = protect(extension.view_replacement()) if extension else subclass
-        show_contract(described)
-        return described  # type: ignore[no-any-return]
-
-    # Defining the class registers it.
-    type("Extension", (OpenApiViewExtension,), {"target_class": subclass, "view_replacement": view_replacement})
 
 
 def _may_use_spectacular(cls: type[APIView]) -> bool:
@@ -123,8 +101,8 @@ class _ContractSchema(_Base):
     def _find_policy(self, method: str) -> ResolvedPolicy | None:
         from drf_spectacular.drainage import warn
 
-        view = self.view
-        if not isinstance(view, Hooks):
+        view: Any = self.view
+        if not hasattr(view, "_idempotency_policy_in_effect"):  # It has no hooks, so this URL is not protected.
             return None
         handler = getattr(view, actions_of(view).get(method.lower(), method.lower()))
         try:

@@ -82,8 +82,7 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     if isinstance(view, type) and issubclass(view, View):
         _ensure_own_dispatch(view)
         return method_decorator(lambda dispatch: _protect(dispatch, policy), name="dispatch")(view)
-    guarded = _guard_async(view, named, policy) if is_async(view) else _guard(view, named, policy)
-    protected: Any = update_wrapper(guarded, view)
+    protected: Any = update_wrapper(guard_view(view, named, policy), view)
     # For the system checks. The view itself distinguishes two views to which a decorator gave the same name.
     protected.idempotency_policy = policy
     protected.idempotency_origin = view
@@ -108,8 +107,12 @@ def _ensure_own_dispatch(cls: Any) -> None:
         cls.dispatch = markcoroutinefunction(dispatch) if iscoroutinefunction(cls.dispatch) else dispatch
 
 
-def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
+def guard_view(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
     """:param named: the function or class that the endpoint is named after."""
+    return _guard_async(view, named, policy) if is_async(view) else _guard(view, named, policy)
+
+
+def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
     # method_decorator wraps a method again on each call, so the URL's view is compared with the unwrapped one.
     name = dotted_path(named)
     is_target = partial(leads_to, view=unwrap(named))

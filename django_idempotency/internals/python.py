@@ -53,6 +53,12 @@ def codes_of(values: Iterable[Any]) -> Iterator[CodeType]:
             yield from codes_of(code.co_consts)
 
 
+def is_defined_in(function: FunctionType, outer: Iterable[Any]) -> bool:
+    """Return whether the source of ``function`` stands within one of the ``outer`` functions."""
+    places = {(code.co_filename, code.co_firstlineno) for code in codes_of(outer)}
+    return (function.__code__.co_filename, function.__code__.co_firstlineno) in places
+
+
 def has_name(functions: Iterable[Any], name: str) -> bool:
     """Return whether one of the functions uses this global name or attribute."""
     return any(name in code.co_names for code in codes_of(functions))

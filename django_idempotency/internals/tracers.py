@@ -28,13 +28,6 @@ def is_tracer(layer: Any) -> bool:
     return wrapped is not None and any(each is wrapped for each in closure_of(layer).values())
 
 
-def strip_tracers(view: Any) -> Any:
-    """Return the outermost layer of ``view`` that is not a tracer's."""
-    while is_tracer(view):
-        view = view.__wrapped__
-    return view
-
-
 def trace_like(layer: Any, view: Any) -> Any:
     """Return ``view`` with the span that a tracer's ``layer`` records."""
     if type(layer) is FunctionType:

@@ -24,8 +24,6 @@ from ..transactions.on_commit import report_after_commits
 from .discovery.endpoints import Endpoint, find_endpoints
 from .discovery.views import Omission, inspect_view
 
-_WAY_OUT = "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in exclude."
-
 
 def _find_left_out(callback: Any, omission: Omission, route: str = "") -> dict[str, Endpoint]:
     """Return the endpoint of each method that lacks protection. An operation of Ninja may have its own."""
@@ -71,9 +69,10 @@ class KeyWatcher:
         endpoint = endpoint_name(left_out.view, actions.get(method.lower()), method)
         warn_once(
             endpoint,
-            "A request to %s has a key, but protect() has left the view out, so a retry runs again. %s %s",
+            "A request to %s has a key, but protect() has left the view out, so a retry runs again. %s %s "
+            "If it needs no protection, name it in exclude.",
             endpoint,
             self._omission.reason,
-            _WAY_OUT,
+            self._omission.advice,
         )
         report_after_commits(RequestOutcome.LEFT_OUT, endpoint)

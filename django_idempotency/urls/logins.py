@@ -13,6 +13,7 @@ _LOGINS = (
     "allauth.headless.mfa.views.",
     "allauth.headless.socialaccount.views.",
     "allauth.headless.tokens.views.",
+    "allauth.headless.usersessions.views.",
     "allauth.idp.",
     "allauth.mfa.",
     "allauth.socialaccount.",

@@ -16,7 +16,7 @@ from django.urls import URLPattern, URLResolver
 
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
-from ..http.layers import layers_of
+from ..http.layers import layers_of, own_attribute
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
 from .discovery.views import Omission, inspect_view, omission_of
 from .left_out import KeyWatcher
@@ -71,17 +71,19 @@ def protect(
     """Return a copy of URL patterns whose views are safe to retry.
 
     Choose a ``mode``, here, in ``policy`` or by the setting MODE. With ``"at_most_once"``, each view runs as it does
-    without a key. With ``"atomic"``, it runs in a transaction. A view that is already protected keeps its own policy.
+    without a key. With ``"atomic"``, it runs in a transaction. A view that is already protected keeps its own policy,
+    and a system check reports it if that has another mode only because it names none.
 
-    REST framework views get ``IdempotencyMixin``. Function views, and the handlers of Django's class-based views, get
+    REST framework views act as with ``IdempotencyMixin``, and functions and the handlers of Django's views as under
     ``idempotent_view``. Access mixins, decorators of ``dispatch()``, and Django's own access decorators around a view
     still run for a replay. A check in a handler's body does not, and is not reported. Neither is an unknown decorator
     on the handler of a REST framework view whose permissions refuse anonymous callers. Views of Django Ninja and
     GraphQL are never protected, and the pages of the admin cause no error.
 
-    Each view class is replaced by a subclass of the same name, so a middleware must recognize a view by
-    ``isinstance()`` or by its name. The wrappers of ddtrace, Sentry, OpenTelemetry, New Relic and Elastic APM are
-    known. That of another tracer can cause an error, so load the URLconf under that tracer before you deploy.
+    A class-based view keeps its class and its arguments. A decorator around ``as_view()`` would run again for each
+    retry, so it is refused, unless it is one of Django's for views or logins. The wrappers of ddtrace, Sentry,
+    OpenTelemetry, New Relic and Elastic APM are known too. That of another tracer can cause an error, so load the
+    URLconf under that tracer before you deploy.
 
     :param urls: the result of ``include()``, or a list of patterns such as ``router.urls``.
     :param exclude: view classes, view functions, names of URLs, and the dotted paths of views that cannot be protected.
@@ -164,9 +166,12 @@ class _PatternCopier:
                 namespaces = [*namespaces, pattern.namespace]
             return with_patterns(pattern, self.copy_all(pattern.url_patterns, namespaces))
         try:
-            return with_view(pattern, self._protector.protect(pattern.callback))
+            copied: Pattern = with_view(pattern, self._protector.protect(pattern.callback))
         except TypeError as refusal:  # The protector's way to say why it cannot protect a view.
-            return self._exclude_by_path(self._omit(pattern, str(refusal)))
+            copied = self._exclude_by_path(self._omit(pattern, str(refusal)))
+        # For a system check, since a view with its own protection may lack this mode. An inner protect() has set it.
+        vars(copied)["idempotency_mode"] = own_attribute(pattern, "idempotency_mode") or self._protector.mode
+        return copied
 
     def _exclude_by_path(self, omitted: Pattern) -> Pattern:
         """Return the pattern as excluded if the exclusions have the dotted path of each view that it leaves out.
@@ -199,7 +204,7 @@ class _PatternCopier:
         watcher = vars(pattern).get("resolve")
         if isinstance(watcher, KeyWatcher):  # This call excludes what an inner protect() has left out.
             pattern = watcher.original
-        omission = Omission(reason, self._protector.methods, is_intended)
+        omission = Omission(reason, self._protector.methods, self._protector.mode, is_intended)
         marked = copy(pattern)
         vars(marked)["idempotency_omission"] = omission
         if not is_intended:

@@ -9,26 +9,27 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..internals.django.urls import Pattern
 from .discovery.endpoints import find_endpoints
-from .discovery.views import views_of
+from .discovery.views import Omission, views_of
 
 
-def find_left_out(patterns: Sequence[Pattern], app_name: str | None = None) -> dict[str, str]:
-    """Return the dotted path of each view that is neither protected nor excluded, with the reason."""
+def find_left_out(patterns: Sequence[Pattern], app_name: str | None = None) -> dict[str, Omission]:
+    """Return the dotted path of each view that is neither protected nor excluded, and why."""
     views = [view for view in views_of(patterns, app_name) if view.omission and not view.omission.is_intended]
-    return {each.view: each.omission.reason for each in find_endpoints(views) if each.omission}
+    return {each.view: each.omission for each in find_endpoints(views) if each.omission}
 
 
 def refuse_left_out(patterns: Sequence[Pattern], app_name: str | None, exclusions: Collection[object]) -> None:
     """:raises ImproperlyConfigured: one of the views is neither protected nor excluded."""
-    reasons = find_left_out(patterns, app_name)
+    omissions = find_left_out(patterns, app_name)
     # One pattern may hold several views, and counts as excluded only when all of them are.
-    views = sorted(view for view in reasons if view not in exclusions)
+    views = sorted(view for view in omissions if view not in exclusions)
     if not views:
         return
     lines = [
         "protect() cannot protect these views, so a retry would run them again:",
-        *(f"  {view}: {reasons[view]}" for view in views),
-        "Add IdempotencyMixin or a decorator to each view itself. Add those that need no protection to exclude:",
+        *(f"  {view}: {omissions[view].reason}" for view in views),
+        *dict.fromkeys(omissions[view].advice for view in views),
+        "Add those that need no protection to exclude:",
         f"  exclude={json.dumps(views, ensure_ascii=False)}",
     ]
     raise ImproperlyConfigured("\n".join(lines))

@@ -23,7 +23,7 @@ from ...http.validation import find_access_decorator, find_inherited, mentions
 from ...internals.rest_framework import evaluate_permission
 from . import plain
 from .decorators import has_unknown_decorator
-from .views import Protection, ViewInUse, find_handlers, find_named_models, original_of, reached_classes
+from .views import Protection, ViewInUse, find_handlers, find_named_models, reached_classes
 
 _NEEDS_MIXIN = "Let its class inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."
@@ -44,7 +44,7 @@ def find_faults(view: ViewInUse) -> Iterator[tuple[str, str, str]]:
         return
     if plain.find_protections(view) or any(_has_plain_protection(handler) for *_, handler in find_handlers(view)):
         yield view.name, "is decorated with idempotent_view", _FOR_API_VIEWS
-    protected = issubclass(cls, IdempotencyMixin)
+    protected = view.guard or issubclass(cls, IdempotencyMixin)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
             hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN
@@ -61,8 +61,8 @@ def _has_policy(cls: Any) -> bool:
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:
-    """Return the protections by the mixin: one for all handlers that share a policy."""
-    if _has_mixin(view) and IdempotencyMixin in reached_classes(view.cls):
+    """Return the protections of a REST framework view: one for all handlers that share a policy."""
+    if is_api_view(view.cls) and (view.guard or IdempotencyMixin in reached_classes(view.cls)):
         return _find_declared(view)
     return []
 
@@ -85,6 +85,8 @@ def _find_declared(view: ViewInUse) -> list[Protection]:
 
 def _find_base_policy(view: ViewInUse) -> Any:
     """Return the ``idempotency_policy`` of the view. None if its ``get_idempotency_policy`` never reads that."""
+    if view.guard:
+        return (own_attribute(view.view, "initkwargs") or {}).get("idempotency_policy", view.guard.policy)
     hooks = find_inherited(view.cls.__mro__, "get_idempotency_policy")
     if any(mentions(hook, "idempotency_policy") for hook in hooks):
         return read_attribute(view, "idempotency_policy")
@@ -101,7 +103,8 @@ def _apply_mark(mark: Mark | None, base: Any) -> Any:
 
 
 def has_policy_hook(view: ViewInUse) -> bool:
-    return _has_mixin(view) and overrides(view.cls, "get_idempotency_policy")
+    has_mixin = is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
+    return has_mixin and overrides(view.cls, "get_idempotency_policy")
 
 
 def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:
@@ -128,7 +131,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         view=f"{view.name} ({', '.join(names)})",
         policy=policy,
         endpoints=_name_endpoints(view, policy, protected),
-        identity=id(original_of(cls)),
+        identity=id(cls),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
@@ -162,7 +165,8 @@ def _is_meant_for(view: ViewInUse, handlers: list[tuple[str, str]]) -> bool:
     if any(mark_of(vars(cls).get(name)) for _, name in handlers):
         return True
     is_of_url = "idempotency_policy" in (own_attribute(view.view, "initkwargs") or {})
-    is_of_class = own_attribute(view.view, "actions") is None and IdempotencyMixin in cls.__bases__
+    is_own = view.guard is not None or IdempotencyMixin in cls.__bases__
+    is_of_class = own_attribute(view.view, "actions") is None and is_own
     are_all_handlers = len(handlers) == len(list(find_handlers(view)))
     return (is_of_url or is_of_class) and are_all_handlers and not has_policy_hook(view)
 
@@ -173,10 +177,6 @@ def _is_marked(handler: Any) -> bool:
 
 def _has_plain_protection(handler: Any) -> bool:
     return any(own_attribute(layer, "idempotency_origin") for layer in layers_of(handler))
-
-
-def _has_mixin(view: ViewInUse) -> bool:
-    return is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
 
 
 def is_api_view(cls: Any) -> bool:

@@ -8,10 +8,11 @@ from dataclasses import dataclass, replace
 from ...conf import current
 from ...core.fingerprint import EventRules
 from ...core.policy import ResolvedPolicy
+from ...http.layers import dotted_path, layers_of
 from .protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from .views import Omission, ViewInUse, find_unsafe_methods, views_in_use
 
-READ_ONLY = (
+_READ_ONLY = (
     "django.contrib.flatpages.views.",
     "django.contrib.sitemaps.views.",
     "django.contrib.staticfiles.views.serve",
@@ -58,9 +59,15 @@ def find_endpoints(views: Iterable[ViewInUse] | None = None) -> list[Endpoint]:
     endpoints = {}
     for view in views:
         for endpoint in _endpoints_of(view):
-            if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(READ_ONLY)):
+            if endpoint.is_protected or not (view.is_in_admin or only_reads(view)):
                 endpoints[endpoint.url, endpoint.method, endpoint.view] = endpoint
     return sorted(endpoints.values(), key=lambda each: (each.is_protected, each.url, each.method, each.view))
+
+
+def only_reads(view: ViewInUse) -> bool:
+    """A feed is an object, and may have decorators such as ``cache_page``."""
+    bases = (base for layer in layers_of(view.callback) for base in type(layer).__mro__)
+    return view.name.startswith(_READ_ONLY) or "django.contrib.syndication.views.Feed" in map(dotted_path, bases)
 
 
 def find_webhook_endpoints() -> set[str]:

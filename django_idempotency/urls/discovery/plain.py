@@ -9,7 +9,7 @@ from django.views import View
 from ...conf import current
 from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ...http.layers import dotted_path, is_protected, own_attribute
-from .views import Protection, ViewInUse, find_handlers, find_named_models, find_unsafe_methods, original_of
+from .views import Protection, ViewInUse, find_handlers, find_named_models, find_unsafe_methods
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:
@@ -23,6 +23,8 @@ def find_protections(view: ViewInUse) -> list[Protection]:
         protections.append(_build_protection(view, _name_endpoint(view), policy, UNSAFE_METHODS, meant_for))
     for method, name, handler in find_handlers(view):
         policy = own_attribute(handler, "idempotency_policy")
+        if view.guard and name in view.guard.handlers:
+            policy = view.guard.policy
         if isinstance(policy, IdempotencyPolicy):
             protections.append(_build_protection(view, f"{_name_endpoint(view)}.{name}", policy, {method}, {method}))
     return protections
@@ -47,7 +49,7 @@ def _build_protection(
         policy=policy,
         endpoints=frozenset((endpoint, method) for method in protected_methods),
         # The admin mixin sets idempotency_identity, so that its wrappers of one ModelAdmin count as one view.
-        identity=id(own_attribute(view.view, "idempotency_identity") or original_of(_find_origin(view))),
+        identity=id(own_attribute(view.view, "idempotency_identity") or _find_origin(view)),
         asks_middleware=True,
         models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
         meant_for=frozenset(meant_for),

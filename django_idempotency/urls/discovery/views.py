@@ -26,6 +26,8 @@ from django.urls.resolvers import RoutePattern
 from django.views import View
 
 from ...core.policy import UNSAFE_METHODS
+from ...core.states import IdempotencyMode
+from ...http.instances import InstanceGuard, guard_of
 from ...http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
 from ...http.validation import mentions
 from ...internals.django.decorators import decorators_in, required_methods
@@ -39,12 +41,19 @@ class Omission:
     """Why ``protect()`` has left a URL pattern as it is.
 
     :param methods: those that it would have protected.
+    :param mode: the mode that they would have had.
     :param is_intended: the URL is excluded, by the project or by default.
     """
 
     reason: str
     methods: frozenset[str]
+    mode: IdempotencyMode
     is_intended: bool
+
+    @property
+    def advice(self) -> str:
+        """The mixin and the decorators do not take the mode of ``protect()`` by themselves."""
+        return f'Add IdempotencyMixin or a decorator to the view itself, with mode="{self.mode.value}" in its policy.'
 
 
 @dataclass(frozen=True)
@@ -55,6 +64,7 @@ class ViewInUse:
     :param view: the layer of ``callback`` that is a protected or class-based view, or ``callback`` itself.
     :param routes: the patterns of its URLs, as the URLconf has them.
     :param is_in_admin: it is a page of an ``AdminSite``.
+    :param mode_of_urls: the mode of the ``protect()`` around its URL, if there is one.
     """
 
     callback: Any
@@ -62,6 +72,7 @@ class ViewInUse:
     routes: tuple[str, ...]
     is_in_admin: bool
     omission: Omission | None = None
+    mode_of_urls: IdempotencyMode | None = None
 
     @cached_property
     def name(self) -> str:
@@ -70,6 +81,12 @@ class ViewInUse:
     @cached_property
     def cls(self) -> Any:
         return own_attribute(self.view, "cls") or own_attribute(self.view, "view_class")
+
+    @cached_property
+    def guard(self) -> InstanceGuard | None:
+        """How ``protect()``, or ``@idempotent`` above ``@api_view``, protects the instances of ``cls``."""
+        guards = filter(None, map(guard_of, layers_of(self.callback)))
+        return next((each for each in guards if each.cls is self.cls), None)
 
     @property
     def is_protected_method(self) -> bool:
@@ -139,9 +156,9 @@ def views_in_use() -> list[ViewInUse]:
     """Return each view of ROOT_URLCONF once. Other URLconfs (``request.urlconf``) are not checked."""
     if not getattr(settings, "ROOT_URLCONF", None):
         return []
-    views: dict[tuple[int, Omission | None], ViewInUse] = {}
+    views: dict[tuple[object, ...], ViewInUse] = {}
     for view in _find_views(get_resolver()):
-        key = id(view.callback), view.omission
+        key = id(view.callback), view.omission, view.mode_of_urls
         if key in views:
             views[key] = replace(views[key], routes=views[key].routes + view.routes)
         else:
@@ -163,11 +180,6 @@ def inspect_view(callback: Any) -> ViewInUse:
 def omission_of(pattern: object) -> Omission | None:
     omission: Omission | None = own_attribute(pattern, "idempotency_omission")
     return omission
-
-
-def original_of(view: Any) -> Any:
-    """Return the class that ``protect()`` has replaced by this one, or else ``view``."""
-    return own_attribute(view, "idempotency_replaces") or view
 
 
 def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]:
@@ -300,7 +312,8 @@ def _find_views(
         if isinstance(pattern, URLResolver):
             yield from _find_views(pattern, route, in_admin=in_admin or _is_admin_site(pattern), inherited=omission)
         elif isinstance(pattern, URLPattern):
-            yield ViewInUse(pattern.callback, _find_view(pattern.callback), (route,), in_admin, omission)
+            mode = own_attribute(pattern, "idempotency_mode")
+            yield ViewInUse(pattern.callback, _find_view(pattern.callback), (route,), in_admin, omission, mode)
 
 
 def _is_admin_site(resolver: URLResolver) -> bool:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from functools import partial, wraps
 from operator import attrgetter
-from typing import AnyStr, Generic
 
 import pytest
-from django.contrib.auth.decorators import login_required, user_passes_test
+from django.contrib.auth.decorators import login_required
 from django.contrib.auth.mixins import PermissionRequiredMixin
 from django.http import JsonResponse
 from django.urls import path
@@ -21,6 +20,7 @@ from rest_framework.views import APIView
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view, validation
+from django_idempotency.http.instances import guard_of
 
 
 def bare(view):
@@ -60,7 +60,7 @@ class Transparent:
 
 @pytest.mark.parametrize("decorator", [polite, Transparent])
 def test_a_decorator_between_idempotent_and_api_view_is_refused(decorator):
-    """It would be dropped silently, and with it perhaps the only thing that keeps strangers out."""
+    """It would look protected, but run again for each retry."""
 
     @api_view(["POST"])
     def pay(request):
@@ -68,50 +68,16 @@ def test_a_decorator_between_idempotent_and_api_view_is_refused(decorator):
 
     with pytest.raises(TypeError, match="directly above @api_view"):
         idempotent(decorator(pay))
-    assert idempotent(pay).cls is not pay.cls
+    assert idempotent(pay).cls is pay.cls
 
 
-def test_a_class_whose_as_view_may_have_taken_arguments_of_its_own_is_refused():
-    class Pay(APIView):
-        @classmethod
-        def as_view(cls, role=None):
-            return user_passes_test(lambda user: role in (None, user.role))(super().as_view())
-
-    with pytest.raises(TypeError, match="inherit IdempotencyMixin"):
-        idempotent(Pay.as_view(role="cashier"))
-
-
-def test_a_class_that_may_have_taken_class_keywords_is_refused():
-    class Restricted(APIView):
-        def __init_subclass__(cls, role=None):
-            cls.role = role
-
-    class Typed(Generic[AnyStr]):
-        pass
-
-    class Pay(Typed[str], Restricted, role="cashier"):
-        pass
-
-    class WithRole(type):
-        def __new__(cls, name, bases, members, role=None):
-            return super().__new__(cls, name, bases, members | {"role": role})
-
-    class Refund(APIView, metaclass=WithRole, role="cashier"):
-        pass
-
-    with pytest.raises(TypeError, match="__init_subclass__"):
-        idempotent(Pay.as_view())
-    with pytest.raises(TypeError, match="metaclass"):
-        idempotent(Refund.as_view())
-
-
-def test_a_class_whose_dispatch_is_decorated_is_still_made_anew_as_it_was():
+def test_a_class_whose_dispatch_is_decorated_is_taken_as_it_is():
     @method_decorator(polite, name="dispatch")
     class Pay(APIView):
         def post(self, request):
             return Response({})
 
-    assert issubclass(idempotent(Pay.as_view()).cls, Pay)
+    assert idempotent(Pay.as_view()).cls is Pay
 
 
 def test_idempotent_view_sees_a_rest_framework_view_below_another_decorator():
@@ -234,7 +200,7 @@ def test_a_view_may_replace_the_policy_of_a_later_base_class_and_not_extend_its_
 
 def test_idempotent_keeps_the_policy_that_a_class_without_the_mixin_has():
     base = type("AccountView", (APIView,), {"idempotency_policy": IdempotencyPolicy(required=False)})
-    policy = idempotent(endpoint="pay")(base.as_view()).cls.idempotency_policy
+    policy = guard_of(idempotent(endpoint="pay")(base.as_view())).policy
     assert (policy.required, policy.endpoint) == (False, "pay")
 
 

@@ -9,7 +9,8 @@ from django.test import Client
 from django.urls import include, path
 
 APPS = """django.contrib.auth django.contrib.contenttypes django.contrib.sessions rest_framework.authtoken
-allauth allauth.account allauth.headless allauth.socialaccount oauth2_provider social_django django_idempotency"""
+allauth allauth.account allauth.headless allauth.socialaccount allauth.usersessions oauth2_provider social_django
+django_idempotency"""
 URLS = """allauth.urls allauth.headless.urls dj_rest_auth.urls dj_rest_auth.registration.urls djoser.urls
 djoser.urls.authtoken djoser.urls.jwt djoser.social.urls social_django.urls"""
 

@@ -13,6 +13,7 @@ def test_logins_and_token_views_are_excluded_and_the_other_views_of_their_packag
     assert "auth_token" in found["login"]
     assert found["records"] == 0
     assert found["protected"] == [
+        "/allauth.urls/sessions/",
         "/dj_rest_auth.urls/user/",
         "/djoser.urls/users/",
         "/djoser.urls/users/<id>/",

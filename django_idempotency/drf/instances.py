@@ -1,0 +1,65 @@
+"""Give the instances of a finished REST framework view what ``IdempotencyMixin`` would give their class."""
+
+from __future__ import annotations
+
+from functools import cache, partial, wraps
+from types import MethodType
+from typing import Any
+
+from django.http import HttpRequest
+from django.http.response import HttpResponseBase
+from rest_framework.schemas.generators import BaseSchemaGenerator
+from rest_framework.views import APIView
+
+from ..core.policy import IdempotencyPolicy
+from ..http.instances import InstanceGuard, guard_instances, guard_of
+from .hooks import Hooks
+from .mixin import guard_dispatch, guard_initial, validate_handlers, validate_policy
+from .schema import show_contract
+
+_HOOKS = {name: hook for name, hook in vars(Hooks).items() if "idempoten" in name and callable(hook)}
+
+
+def protect_api_view(view: Any, cls: type[APIView], policy: IdempotencyPolicy | None) -> Any:
+    """:raises TypeError: the mixin would refuse ``cls``, or ``cls`` needs the mixin."""
+    validate_policy(cls, policy)
+    for name in _HOOKS:
+        if hasattr(cls, name):
+            raise TypeError(f"{cls.__name__} has a {name}(). Let the class that defines it inherit IdempotencyMixin.")
+    validate_handlers(cls, getattr(view, "actions", None))
+    _watch_schemas()
+    # The hooks stay on the instance, which the REST framework keeps in a cycle with its request in any case.
+    return guard_instances(view, InstanceGuard(cls, policy, _dispatch))
+
+
+def _add_hooks(view: Any, policy: IdempotencyPolicy | None) -> None:
+    attributes = vars(view)
+    attributes.setdefault("idempotency_policy", policy)  # An argument of as_view() wins.
+    attributes["_idempotency_policy_in_effect"] = None
+    for name, hook in _HOOKS.items():
+        attributes[name] = MethodType(hook, view)
+
+
+def _dispatch(
+    view: Any, policy: IdempotencyPolicy | None, /, request: HttpRequest, *args: Any, **kwargs: Any
+) -> HttpResponseBase:
+    _add_hooks(view, policy)
+    initial = view.initial
+    view.initial = partial(guard_initial, view, initial)
+    return guard_dispatch(view, view.dispatch, initial, request, *args, **kwargs)
+
+
+@cache
+def _watch_schemas() -> None:
+    """A generator of schemas makes an instance without calling the view. Only here does it know the URL's view."""
+    create_view = BaseSchemaGenerator.create_view
+
+    @wraps(create_view)
+    def create_described_view(self: Any, callback: Any, *args: Any, **kwargs: Any) -> Any:
+        view = create_view(self, callback, *args, **kwargs)
+        if guard := guard_of(callback):
+            _add_hooks(view, guard.policy)
+            show_contract(type(view))
+        return view
+
+    BaseSchemaGenerator.create_view = create_described_view  # type: ignore[method-assign]
