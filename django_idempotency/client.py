@@ -138,5 +138,5 @@ def is_stuck(response: Response) -> bool:
     """
     if "Idempotent-Replayed" in response.headers:
         return response.status_code in (401, 403, 404, 429)
-    is_problem = response.headers.get("Content-Type") == "application/problem+json"
-    return is_problem and str(response.json().get("type")).endswith(("interrupted", "key-locked"))
+    slug = {500: "interrupted", 410: "key-locked"}.get(response.status_code)
+    return slug is not None and f'{slug}"' in response.text  # The end of the problem's type.

@@ -41,8 +41,8 @@ def is_stuck(response: requests.Response) -> bool:
     """Return whether the key gets this error for good. Replace it only once you know that the request had no effect."""
     if "Idempotent-Replayed" in response.headers:
         return response.status_code in (401, 403, 404, 429)
-    is_problem = response.headers.get("Content-Type") == "application/problem+json"
-    return is_problem and str(response.json().get("type")).endswith(("interrupted", "key-locked"))
+    slug = {500: "interrupted", 410: "key-locked"}.get(response.status_code)
+    return slug is not None and f'{slug}"' in response.text  # The end of the problem's type.
 
 
 def _is_final(response: requests.Response) -> bool:

@@ -171,13 +171,12 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
             protection.view,
         )
     released = policy.outcomes.released_successes
-    if released and policy.mode is not IdempotencyMode.PHASED:  # There, a release rolls nothing back.
-        harm = "the writes of the view are rolled back"
-        if policy.mode is IdempotencyMode.AT_MOST_ONCE:
-            harm = "a retry repeats the view's calls to other systems, unless the view has written to a database"
+    # In the other modes, a release rolls nothing back, or does not apply.
+    if released and policy.mode in (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED):
         yield build_message(
             "W029",
-            f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and {harm}.",
+            f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and the writes of the "
+            "view are rolled back.",
             "Remove successes from by_status of its OutcomeRules. If nothing was done yet, return an error such as 409 "
             "or 503.",
             protection.view,

@@ -91,10 +91,12 @@ def claim_key(
     connection = connections[alias]
     with replaced_connection(alias) if transactions.is_request_atomic(alias) else nullcontext():
         claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
-        if isinstance(claim, Replay):
-            return claim
-        claim.move_to(connection, transactions)
-    transactions.open()
+        if isinstance(claim, Claim):
+            claim.move_to(connection, transactions)
+    if isinstance(claim, Claim):
+        transactions.open()
+    elif claim.response.status >= 400:
+        transactions.undo_request()  # Otherwise, the retry of a refusal would spend what the refusal has given back.
     return claim
 
 
@@ -266,7 +268,7 @@ def _may_be_same_request(refused: Record, attempt: Claim, request: KeyedRequest)
 
 
 def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
-    """Claim a second id for a correction, because the refusal keeps the key's own id until the correction is sealed."""
+    """Claim a second id for a correction, because the refusal keeps the key's own id until it is replaced."""
     row = attempt.row
     attempt.transactions.roll_back_keeping_connections()
     attempt.transactions.open()

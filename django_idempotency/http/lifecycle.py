@@ -170,6 +170,9 @@ class FrameworkAdapter(Reader):
             if response is None:
                 raise
             self.exception = error
+            if not self.claim.wraps_handler:  # No rollback follows, so code around the view may see the error.
+                self.leave(response)
+                raise
         return self.leave(response)
 
     def enter(self, plan: Plan) -> HttpResponse | None:

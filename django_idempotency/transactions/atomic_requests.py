@@ -14,14 +14,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
+from functools import reduce
+from operator import or_
 
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import current
+from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
-from .before_claim import has_only_read, stop_watching
+from .before_claim import Work, find_work, stop_watching
 from .blocks import Block, explain_autocommit, refuse_outer_block
 from .connecting import drop_if_read_only
 from .ending import check_constraints, close_if_left_open
@@ -48,7 +51,13 @@ class AtomicRequests(RequestTransactions):
             return False  # The claim refuses these.
         if any(db.count_blocks(each) > len(db.find_blocks(each)) for each in used):
             return False  # Another connection would not see the rows of a TestCase, and would leave a record behind.
-        return not all(map(has_only_read, used))
+        work = reduce(or_, map(find_work, used))
+        # The record is named after its user. After a rollback, the retry would get another user, and run again.
+        if Work.NEW_USER in work and Work.OTHER in work:
+            self.open()
+            self.commit()
+            raise StoreUnavailable("the request has created its user, whose row had to be committed first")
+        return bool(work) and Work.NEW_USER not in work
 
     def open(self, but: str | None = None) -> None:
         stop_watching()

@@ -1,13 +1,14 @@
-"""Find out whether the transaction of ATOMIC_REQUESTS has only read so far. In doubt, it has done more.
+"""Find out what the transaction of ATOMIC_REQUESTS has done before the claim. In doubt, it holds something.
 
-A claim in AT_MOST_ONCE mode can then commit that transaction, and needs no second connection. The statements are
-watched from the start of the request, because a decorator such as ``login_required`` runs before any protected view,
-and because PostgreSQL does not tell which custom settings a transaction has changed.
+A claim in AT_MOST_ONCE mode commits a transaction that has only read, and then needs no second connection. Statements
+are watched from the start of the request, because a decorator such as ``login_required`` runs before any protected
+view, and because PostgreSQL does not tell which custom settings a transaction has changed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from enum import Flag, auto
 from typing import Any
 
 from django.core.signals import request_finished, request_started
@@ -19,42 +20,55 @@ from ..core.policy import SAFE_METHODS
 from ..internals.django import db
 from .state import is_begun
 
-_READ_COMMITTED = ("read committed", 2)
-"""As MariaDB and psycopg spell it. At a stricter level, a read takes a snapshot that guards the view's writes."""
+_SAVES = ("INSERT INTO ", "UPDATE ", "DELETE FROM ", "SAVEPOINT ", "RELEASE SAVEPOINT ", "ROLLBACK TO SAVEPOINT ")
+
+
+class Work(Flag):
+    READS = 0
+    SAVES = auto()
+    NEW_USER = auto()
+    OTHER = auto()
+    """Such as a lock, a setting or a hook of ``on_commit``."""
 
 
 class _Watcher(db.TransparentWrapper):
     block: object = None
     """The outermost ``atomic()`` block of the latest statement. A middleware may have had one before the view."""
 
-    has_only_read = True
+    work = Work.READS
 
     def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
-        self._note(context["connection"], sql)
+        self._note(context["connection"], str(sql))
         return execute(sql, params, many, context)
 
     def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:  # noqa: ARG002
         self._note(connection, f"CALL {name}")
 
-    def _note(self, connection: BaseDatabaseWrapper, sql: object) -> None:
-        blocks = db.find_blocks(connection)
-        if blocks and blocks[0] is not self.block:
-            self.block, self.has_only_read = blocks[0], True
-        if blocks and self.has_only_read:
-            from .statements import is_plain_read  # A worker without ATOMIC_REQUESTS starts faster without it.
-
-            self.has_only_read = isinstance(sql, str) and is_plain_read(sql)
+    def _note(self, connection: BaseDatabaseWrapper, sql: str) -> None:
+        if blocks := db.find_blocks(connection):
+            earlier = self.work if blocks[0] is self.block else Work.READS
+            self.block, self.work = blocks[0], earlier | _classify(connection, sql)
 
 
-def has_only_read(connection: Any) -> bool:
-    """Return whether a COMMIT would end no lock, setting or snapshot, and would keep no write and run no hook."""
+def _classify(connection: BaseDatabaseWrapper, sql: str) -> Work:
+    from .statements import adds_user, is_plain_read  # A worker without ATOMIC_REQUESTS starts faster without them.
+
+    if sql.startswith(_SAVES):
+        return Work.NEW_USER if adds_user(sql, connection.ops.quote_name) else Work.SAVES
+    # django-tenants sets its schema again in each transaction.
+    is_schema = sql.startswith("SET search_path") and hasattr(connection, "set_tenant")
+    return Work.READS if is_schema or is_plain_read(sql) else Work.OTHER
+
+
+def find_work(connection: Any) -> Work:
     watcher = _find_watcher(connection)
-    if watcher is None or db.hooks_of(connection):
-        return False
-    if watcher.block is not db.find_blocks(connection)[0]:
-        return connection.vendor != "postgresql" or not is_begun(connection)  # Code may use the driver directly.
-    level = connection.settings_dict["OPTIONS"].get("isolation_level", "read committed")
-    return watcher.has_only_read and level in _READ_COMMITTED
+    hooks = Work.OTHER if db.hooks_of(connection) else Work.READS
+    if watcher is None or watcher.block is not db.find_blocks(connection)[0]:
+        # Code may use the driver directly. Only PostgreSQL can tell.
+        return Work.OTHER if watcher is None or (connection.vendor == "postgresql" and is_begun(connection)) else hooks
+    # At a stricter level, a read takes a snapshot that guards the view's writes. psycopg calls this level 2.
+    level = connection.settings_dict["OPTIONS"].get("isolation_level", 2)
+    return watcher.work | (hooks if level == 2 or str(level).lower() == "read committed" else Work.OTHER)
 
 
 def _find_watcher(connection: BaseDatabaseWrapper) -> _Watcher | None:

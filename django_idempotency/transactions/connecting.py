@@ -10,6 +10,7 @@ import os
 import threading
 import traceback
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from copy import copy
 from typing import TypeVar
 
@@ -116,8 +117,10 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
 
 
 def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
+    # After a restart of the server, PostgreSQL's pool can hand out broken connections. One that is still open works.
+    bypasses_pool = connection.vendor == "postgresql" and connection.connection is None
     try:
-        with _bypass_pool(connection):
+        with replaced_connection(connection.alias) if bypasses_pool else nullcontext():
             return act()
     except DatabaseFailure as error:
         has_pool = getattr(connection, "pool", None) is not None
@@ -125,16 +128,6 @@ def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[],
             raise
     # The pool has replaced the broken connection with the last one that the server allows, so use that one.
     return act()
-
-
-@contextmanager
-def _bypass_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Use a connection that is not from the pool. After a restart of the server, a pool can hand out broken ones."""
-    if connection.vendor != "postgresql" or connection.connection is not None:
-        yield  # Only PostgreSQL has a pool. And a connection that is still open works, so no second one is needed.
-        return
-    with replaced_connection(connection.alias):
-        yield
 
 
 @contextmanager

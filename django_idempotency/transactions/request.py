@@ -149,6 +149,8 @@ class RequestTransactions:
         """Return whether a claim on ``alias`` must commit apart from the ATOMIC_REQUESTS transactions.
 
         That is so if they may hold a write, a lock or a setting, which the handler needs.
+
+        :raises StoreUnavailable: they had to commit all the same, so the handler must wait for the retry.
         """
         return False
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
@@ -50,8 +50,10 @@ _CALL = re.compile(r"""(\w+)[`"]?\s*\(""")
 
 _MORE_THAN_READING = re.compile(r"[;@]|\b(INTO|FOR\s+(UPDATE|SHARE|NO|KEY)|LOCK\s+IN)\b", re.IGNORECASE)
 
-_KEYWORDS = "select distinct from join on where and or not in any exists when then else by having union as"
-_PLAIN_CALLS = frozenset(f"{_KEYWORDS} cast coalesce count sum min max lower upper like idempotency_record_v2".split())
+_PLAIN_CALLS = frozenset(
+    "select distinct from join on where and or not in any exists when then else by having union as cast coalesce count "  # noqa: SIM905
+    "sum min max lower upper like now statement_timestamp utc_timestamp timestampdiff idempotency_record_v2".split()
+)
 """The words in front of a parenthesis that take no lock and change nothing. Any other may be a function that does."""
 
 ANY_TABLE = "?"
@@ -145,6 +147,12 @@ def is_plain_read(sql: str) -> bool:
     if not sql.lstrip("( \n").upper().startswith("SELECT") or _MORE_THAN_READING.search(sql):
         return False
     return _PLAIN_CALLS.issuperset(find_called_names(sql))
+
+
+def adds_user(sql: str, quote_name: Callable[[str], str]) -> bool:
+    if not (sql.startswith("INSERT") and apps.is_installed("django.contrib.auth")):
+        return False
+    return bool(find_verbs(sql, quote_name(apps.get_model(settings.AUTH_USER_MODEL)._meta.db_table)))  # noqa: SLF001
 
 
 def find_called_names(statement: str) -> list[str]:

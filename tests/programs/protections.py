@@ -56,7 +56,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "at most once: failure": (Edit(AT_MOST_ONCE, "has_status(_FAILURES, status, exception) or", "False and"),),
     "at most once: exception": (Edit(AT_MOST_ONCE, "if self._is_given_up and not", "if True or not"),),
     "at most once: correction": (Edit(AT_MOST_ONCE, "self._has_replaced_refusal = True", "pass"),),
-    "second connection": (Edit("transactions/atomic_requests.py", "not all(map(has_only_read, used))", "False"),),
+    "second connection": (Edit("transactions/atomic_requests.py", "bool(work) and Work", "False and Work"),),
     "at most once: kill": (Edit("claims/claiming.py", "if record.is_interrupted:", "if False:"),),
     "at most once: sweep": (Edit("core/states.py", "return self.retention if self.mode", "return 0.0 if self.mode"),),
     "renamed view": (Edit("http/reading.py", "keyed = under_former_name(keyed, policy)", "pass"),),

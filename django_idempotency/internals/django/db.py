@@ -112,12 +112,6 @@ def find_failed_alias(error: BaseException) -> str | None:
     return None
 
 
-def find_failed_write(connection: Any) -> BaseException | None:
-    """Return the latest error with which ``save()`` or ``update()`` has marked a transaction for rollback."""
-    error: BaseException | None = connection.rollback_exc
-    return error
-
-
 def set_errors(connection: BaseDatabaseWrapper, occurred: bool) -> None:
     connection.errors_occurred = occurred
 

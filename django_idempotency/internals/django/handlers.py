@@ -13,9 +13,11 @@ from functools import cache, wraps
 from typing import Any
 
 from asgiref.sync import SyncToAsync, iscoroutinefunction
+from django.core.exceptions import PermissionDenied
 from django.core.handlers.base import BaseHandler
-from django.core.handlers.exception import response_for_exception
-from django.http import HttpRequest
+from django.core.handlers.exception import get_exception_response, response_for_exception
+from django.http import Http404, HttpRequest
+from django.urls import get_resolver, get_urlconf
 
 _HOOKS = "_idempotency_template_hooks"
 _EXCEPTION_HOOKS = "_idempotency_exception_hooks"
@@ -53,9 +55,12 @@ def skip_exception_hooks(request: HttpRequest, error: Exception, response: objec
     setattr(request, _HANDLED, (error, response))
 
 
-def respond_to_exception(request: HttpRequest, error: Exception) -> Any:
-    """Return the response of ``handler404`` and its like, and log it as Django does."""
-    return response_for_exception(request, error)
+def respond_to_exception(request: HttpRequest, error: Exception, *, logs: bool) -> Any:
+    """Return the response of ``handler404`` and its like. Django logs a 404 later, and the others here."""
+    if logs or isinstance(error, Http404):
+        return response_for_exception(request, error)
+    status = 403 if isinstance(error, PermissionDenied) else 400
+    return get_exception_response(request, get_resolver(get_urlconf()), status, error)
 
 
 @cache  # Django calls ready() again when a test changes INSTALLED_APPS.

@@ -308,6 +308,27 @@ def test_events_are_sent_as_they_come_and_a_retry_gets_410(site, way):
     assert (first.getvalue(), handling.entered) == (b"data: 0\n\ndata: 1\n\n", 1)
 
 
+@wide
+@pytest.mark.parametrize("error", [Http404(), PermissionDenied()], ids=["404", "403"])
+def test_code_around_the_view_sees_its_refusal_as_without_a_key(site, caplog, error):
+    handling = Handling(ends(error))
+    view = function(handling, MODE)
+
+    def catches(request):
+        try:
+            return view(request)
+        except type(error):
+            return HttpResponse(status=302)
+
+    site.add(catches)
+    site.add(view, "bare")
+    assert (site.send().status_code, site.send()["Idempotent-Replayed"], handling.entered) == (302, "true", 1)
+    caplog.clear()
+    caplog.set_level(logging.WARNING, "django.request")
+    site.send("another", to="/bare/")
+    assert len([each for each in caplog.records if each.name == "django.request"]) == 1
+
+
 class AnswersExceptions(MiddlewareMixin):
     def process_exception(self, request, exception):
         return HttpResponse(status=503, headers=RETRY_AFTER) if str(exception) == "busy" else HttpResponse(status=400)

@@ -14,11 +14,13 @@ from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.test import Client
 from psycopg import IsolationLevel
+from rest_framework.authentication import BaseAuthentication
 from rest_framework.exceptions import ValidationError
 from rest_framework.views import APIView
 
 from django_idempotency.claims import claiming, corrections
 from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.storage.dialects import Now
 from example_project.payments.models import Transfer
 from tests.support.timing.crowds import Crowd
 from tests.support.timing.waiting import eventually
@@ -155,7 +157,24 @@ def test_a_credit_that_initial_has_taken_is_given_back_if_the_handler_raises(sit
     site.add(after(effect, handling))
     first = site.send()
     assert (rows(), records()) == (0, 1)
-    assert (site.send().status_code, handling.entered) == (first.status_code, 1)
+    assert (site.send().status_code, handling.entered, rows()) == (first.status_code, 1, 0)
+
+
+@wide
+@pytest.mark.parametrize("locks", [False, True])
+def test_a_user_whom_the_authentication_has_created_keeps_her_id_for_the_retry(site, opened, locks):
+    class CreatesUsers(BaseAuthentication):
+        def authenticate(self, request):
+            users = User.objects.select_for_update() if locks else User.objects
+            return users.get_or_create(username="new")[0], None
+
+    def crashes(call):
+        raise KeyError
+
+    handling = Handling(crashes)
+    site.add(viewset(handling, MODE, authentication_classes=[CreatesUsers]))
+    statuses = [site.send(user=None).status_code for _ in range(3)]
+    assert (statuses, handling.entered) == ([503 if locks else 500, 500, 500], 1)
 
 
 @wide
@@ -171,7 +190,10 @@ def test_plain_reads_need_no_second_connection(site, opened):
 
     site.client("ann")
     User.objects.get().user_permissions.add(Permission.objects.get(codename="add_user"))
-    site.add(after(lambda: (User.objects.filter(username__iexact="ann").exists(), rows()), succeeds), "rest")
+    site.add(
+        after(lambda: (User.objects.filter(username__iexact="ann", date_joined__lt=Now()).exists(), rows()), succeeds),
+        "rest",
+    )
     site.add(login_required(permission_required("auth.add_user")(function(succeeds, MODE))), "plain")
     for path in ("/rest/", "/plain/"):
         first = site.send(to=path)

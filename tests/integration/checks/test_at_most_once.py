@@ -32,10 +32,9 @@ def make_policy(mode="at_most_once", **fields):
     return IdempotencyPolicy(mode=mode, scope=by_header, **fields)
 
 
-def test_a_released_success_is_not_said_to_roll_back(of_views):
+def test_a_released_success_is_not_reported_because_the_rule_does_not_apply(of_views):
     policy = make_policy(outcomes=OutcomeRules(by_status={202: Decision.RELEASE}))
-    (message,) = of_views(idempotent_view(policy)(plain_view))
-    assert (ids([message]), "roll" in message.msg, "other systems" in message.msg) == ({"W029"}, False, True)
+    assert ids(of_views(idempotent_view(policy)(plain_view))) == set()
 
 
 @pytest.mark.parametrize(("mode", "expected"), [("atomic", {"E006"}), ("at_most_once", set())])

@@ -173,4 +173,4 @@ def test_a_failed_save_leaves_its_error_on_the_connection(connection):
     with transaction.atomic():
         with pytest.raises(ValueError, match="expected a number") as raised:
             Group(id="many").save(force_insert=True)
-        assert db.find_failed_write(connection) is raised.value
+        assert connection.rollback_exc is raised.value

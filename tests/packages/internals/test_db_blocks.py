@@ -57,4 +57,4 @@ def test_a_failed_write_is_reported_after_it_has_marked_the_transaction(connecti
     with pytest.raises(IntegrityError) as raised:
         write()
     assert seen == [(raised.value, True, 1)]
-    assert db.find_failed_write(connection) is raised.value
+    assert connection.rollback_exc is raised.value
