@@ -198,6 +198,8 @@ class StagedTask(models.Model):
     """From when on a worker could run its message, or its latest retry. ``None`` if it is not sent."""
     resend_at = models.DateTimeField(null=True)
     """When its message counts as lost. ``None`` if it is not sent, or has failed for good."""
+    record_id = models.UUIDField(null=True)
+    """The record of the request that has started it. ``None`` without a key, and in rows up to format 9."""
 
     class Meta:
         db_table = "idempotency_staged_task"

@@ -300,6 +300,11 @@ class Claim:
         self._arrival = arrival
 
     @property
+    def record_id(self) -> UUID:
+        """The id under which its record is found in the end. A correction claims another one first."""
+        return self.row.id if self.corrected is None else self.corrected.id
+
+    @property
     def is_outermost(self) -> bool:
         """Whether no claim of a caller controls the transactions that this one runs in."""
         return self.outer is None or not self.outer.wraps_handler

@@ -162,6 +162,7 @@ class DeferredTask(TaskHook):
 
     call: DeferredCall
     is_alert: bool
+    record_id: UUID
     row_id: UUID = field(default_factory=uuid4)
     """Not the id of the task, which need be neither a UUID nor unique."""
     is_stored: bool = False
@@ -180,7 +181,7 @@ class DeferredTask(TaskHook):
     def build_row(self, kind: str = DEFERRED) -> StagedTask:
         self.is_stored = True
         message = encode_deferred_message(self.call.packed, self.row_id)
-        return StagedTask(id=self.row_id, kind=kind, name=self.call.name, message=message)
+        return StagedTask(id=self.row_id, kind=kind, name=self.call.name, message=message, record_id=self.record_id)
 
     def _store_alone(self) -> bool:
         """Commit the row of a task whose transaction has not. Without a database, send the task without a row."""
@@ -234,7 +235,7 @@ class DeferredTasks:
         """The exception that was already being handled before the COMMIT, and so is no failure of the COMMIT."""
 
     def add(self, call: DeferredCall, *, is_alert: bool) -> None:
-        task = DeferredTask(self._dispatcher, call, is_alert)
+        task = DeferredTask(self._dispatcher, call, is_alert, self._claim.record_id)
         self._tasks.append(task)
         task.register(self._connection)
 

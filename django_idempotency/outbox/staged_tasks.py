@@ -35,8 +35,10 @@ _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
 _FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
 
 # The ORM cannot return an expression from an INSERT.
-_ADD = "INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error) VALUES"
-_ROW = "(%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')"
+_ADD = """
+INSERT INTO idempotency_staged_task (id, kind, name, message, record_id, staged_at, due_at, failures, last_error) VALUES
+"""
+_ROW = f"(%s, %s, %s, %s, %s, statement_timestamp(), statement_timestamp() + interval '{_LEFT_TO_SENDER} s', 0, '')"
 
 # Nor can it delete and update in one statement.
 _DELETE_AND_CHANGE_KIND = """
@@ -64,7 +66,7 @@ def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
     if is_flat(alias):
         _ask_coordinator(alias)
     elif connection.vendor == "postgresql":
-        values = [each for row in rows for each in (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER)]
+        values = [each for row in rows for each in (row.pk, row.kind, row.name, bytes(row.message), row.record_id)]
         with connection.cursor() as cursor:
             cursor.execute(f"{_ADD} {', '.join([_ROW] * len(rows))} RETURNING {PRIMARY}", values)
             primaries[connection] = cursor.fetchone()[0]

@@ -310,7 +310,7 @@ def test_events_are_sent_as_they_come_and_a_retry_gets_410(site, way):
 
 @wide
 @pytest.mark.parametrize("error", [Http404(), PermissionDenied()], ids=["404", "403"])
-def test_code_around_the_view_sees_its_refusal_as_without_a_key(site, caplog, error):
+def test_code_around_the_view_sees_its_refusal_as_without_a_key(site, caplog, monkeypatch, error):
     handling = Handling(ends(error))
     view = function(handling, MODE)
 
@@ -324,7 +324,7 @@ def test_code_around_the_view_sees_its_refusal_as_without_a_key(site, caplog, er
     site.add(view, "bare")
     assert (site.send().status_code, site.send()["Idempotent-Replayed"], handling.entered) == (302, "true", 1)
     caplog.clear()
-    caplog.set_level(logging.WARNING, "django.request")
+    monkeypatch.setattr(logging.getLogger("django.request"), "disabled", False)
     site.send("another", to="/bare/")
     assert len([each for each in caplog.records if each.name == "django.request"]) == 1
 
