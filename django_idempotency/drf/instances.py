@@ -6,8 +6,6 @@ from functools import cache, partial, wraps
 from types import MethodType
 from typing import Any
 
-from django.http import HttpRequest
-from django.http.response import HttpResponseBase
 from rest_framework.schemas.generators import BaseSchemaGenerator
 from rest_framework.views import APIView
 
@@ -40,13 +38,11 @@ def _add_hooks(view: Any, policy: IdempotencyPolicy | None) -> None:
         attributes[name] = MethodType(hook, view)
 
 
-def _dispatch(
-    view: Any, policy: IdempotencyPolicy | None, /, request: HttpRequest, *args: Any, **kwargs: Any
-) -> HttpResponseBase:
+def _dispatch(view: Any, policy: IdempotencyPolicy | None, dispatch: Any, /, *args: Any, **kwargs: Any) -> Any:
     _add_hooks(view, policy)
     initial = view.initial
     view.initial = partial(guard_initial, view, initial)
-    return guard_dispatch(view, view.dispatch, initial, request, *args, **kwargs)
+    return guard_dispatch(view, dispatch, initial, *args, **kwargs)
 
 
 @cache

@@ -1,21 +1,19 @@
 """Protect the result of ``as_view()`` as it is: the project's own function makes an instance of its own class.
 
-The wrapper around that function begins a *visit*. The class gets a ``__new__`` that hands each instance to the visit,
-which puts a guard in front of its ``dispatch``. No other hook sees every instance: viewsets skip ``setup``, a project's
-``__init__`` may skip ``super()``, and ``method_decorator`` keeps the ``dispatch`` that it has found. Outside a visit,
-the class behaves as before.
+A wrapper around that function leaves a *visit* on the request. The class gets a ``dispatch`` in front of the one that
+it has, which guards the instance only if it finds a visit for that class. So the class stays unprotected at other URLs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from contextvars import ContextVar
 from functools import partial, wraps
+from inspect import unwrap
 from types import CoroutineType, FunctionType
 from typing import Any, NamedTuple
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
-from asgiref.sync import iscoroutinefunction
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.core.exceptions import ImproperlyConfigured
 from django.db.transaction import non_atomic_requests
 from django.http import HttpRequest
@@ -24,21 +22,23 @@ from django.views import View
 from ..conf import current
 from ..core.policy import SAFE_METHODS, IdempotencyPolicy
 from ..internals.django.decorators import view_inside
-from ..internals.python import defining_module, is_defined_in
+from ..internals.python import closure_of, defining_module, is_defined_in
 from ..internals.tracers import is_tracer
-from .layers import layers_of, own_attribute, reachable_from
+from .layers import layers_of, own_attribute
 from .requests import has_key
 from .validation import class_of
 
 _FRAMEWORKS = ("django.views.generic.base", "rest_framework.viewsets")
 """Their ``as_view()`` makes the function that makes the instance."""
 
+_VISIT = "_idempotency_visit"
+
 
 class InstanceGuard(NamedTuple):
     """How the instances of ``cls`` are protected.
 
-    :param dispatch: is called in place of ``dispatch``, with the instance, the policy, and the arguments.
-    :param handlers: those of a Django view that ``dispatch`` replaces on the instance, until the visit ends.
+    :param dispatch: is called with the instance, the policy, the instance's own ``dispatch``, and its arguments.
+    :param handlers: those of a Django view that ``dispatch`` replaces on the instance, until it has returned.
     """
 
     cls: Any
@@ -56,10 +56,18 @@ class GuardedHandler(partial[Any]):
         return getattr(self.args[1], name)
 
 
+class _Arguments(dict[str, Any]):
+    """The arguments of ``as_view()``. They carry the guard, because django-injector and wireup build each view anew,
+    and keep only its class and these.
+    """
+
+    guard: InstanceGuard
+
+
 def guard_of(view: Any) -> InstanceGuard | None:
-    """Return what ``guard_instances`` has applied to this view. Decorators above it copy the attribute."""
-    guard: InstanceGuard | None = own_attribute(view, "idempotency_guard")
-    return guard
+    """Return what ``guard_instances`` has applied to this view. Decorators above it copy its attributes."""
+    found = (own_attribute(view, name) for name in ("initkwargs", "view_initkwargs"))
+    return next((each.guard for each in found if isinstance(each, _Arguments)), None)
 
 
 def is_decorated(view: Any, cls: type) -> bool:
@@ -89,109 +97,115 @@ def guard_instances(view: Any, guard: InstanceGuard) -> Any:
 
     :raises TypeError: it may make an instance of another class, which would run unprotected.
     """
-    if any(class_of(each) not in (None, guard.cls) for each in reachable_from(view)):
+    if any(class_of(each) not in (None, guard.cls) for each in layers_of(view)):
         raise TypeError("Its as_view() may choose among several views.")
-    _watch_instances(guard.cls)
-
-    # Only a dispatch() or a setup() of the project could lead a safe request to one of the handlers of a Django view.
-    is_usual = guard.handlers and (guard.cls.dispatch, guard.cls.setup) == (View.dispatch, View.setup)
-    unguarded = SAFE_METHODS if is_usual else ()
+    _watch_dispatch(guard.cls)
+    unguarded = _find_unguarded_methods(guard.cls)
 
     def visit(request: HttpRequest, /, *args: Any, **kwargs: Any) -> Any:
         if request.method in unguarded:
             return view(request, *args, **kwargs)
-        with _Visit(guard) as visit:
-            response = view(request, *args, **kwargs)
-        return response if visit.has_guarded else _require_no_success(request, response, guard)
+        with _Visit(guard, request) as visit:
+            return visit.check(request, view(request, *args, **kwargs))
 
     async def await_visit(request: HttpRequest, /, *args: Any, **kwargs: Any) -> Any:
-        if request.method in unguarded:
-            return await view(request, *args, **kwargs)
-        with _Visit(guard) as visit:
-            response = await view(request, *args, **kwargs)
-        return response if visit.has_guarded else _require_no_success(request, response, guard)
+        with _Visit(guard, request) as visit:
+            return visit.check(request, await view(request, *args, **kwargs))
 
     protected: Any = wraps(view)(await_visit if iscoroutinefunction(view) else visit)
-    protected.idempotency_guard = guard
+    arguments = protected.initkwargs = _Arguments(getattr(view, "view_initkwargs", getattr(view, "initkwargs", {})))
+    arguments.guard = guard
+    if hasattr(view, "view_initkwargs"):
+        protected.view_initkwargs = arguments
     return protected
 
 
-def _require_no_success(request: HttpRequest, response: Any, guard: InstanceGuard) -> Any:
-    """A decorator may refuse or redirect a request by itself. A success with a key needs the guard."""
-    policy = guard.policy
-    if policy is None or request.method not in current().find_honoured_methods(policy):
-        return response
-    if 200 <= getattr(response, "status_code", 0) < 300 and has_key(request, elsewhere=policy.key is not None):
-        raise ImproperlyConfigured(
-            f"The as_view() of {guard.cls.__name__} has answered without calling dispatch() of a new instance in its "
-            "own thread, so nothing protects the request from a retry. Protect the class itself."
-        )
-    return response
+def _find_unguarded_methods(cls: Any) -> Collection[str]:
+    """Only a ``dispatch`` of the project or of the REST framework could lead a safe request to an unsafe handler."""
+    return SAFE_METHODS if unwrap(cls.dispatch, stop=lambda each: each not in _watching) is View.dispatch else ()
 
 
 class _Visit:
     """One call of a protected view. It guards one instance at a time, and so no view that this one calls."""
 
-    has_guarded = False
-    _is_dispatching = False
+    is_dispatching = has_guarded = False
 
-    def __init__(self, guard: InstanceGuard) -> None:
-        self._guard = guard
-        self._instances: list[Any] = []
+    def __init__(self, guard: InstanceGuard, request: Any) -> None:
+        self.guard, self._request = guard, ref(request)
+        self._outer = getattr(request, _VISIT, None)
+        setattr(request, _VISIT, self)
+
+    def __deepcopy__(self, _: object) -> _Visit:
+        return self
 
     def __enter__(self) -> _Visit:  # noqa: PYI034 - Python 3.10 has no Self.
-        self._token = _visit.set(self)
         return self
 
     def __exit__(self, *_: object) -> None:
-        _visit.reset(self._token)
-        self._is_dispatching = True  # A task that the view has started keeps a copy of the context.
-        while self._instances:  # These attributes refer to their instance, and would keep its request alive.
-            attributes = vars(self._instances.pop())
-            attributes.pop("dispatch", None)
-            for name in self._guard.handlers:
-                attributes.pop(name, None)
+        self.is_dispatching = True  # The page of the view may still call other views.
+        setattr(self._request(), _VISIT, self._outer or self)
 
-    def add(self, cls: type, view: Any) -> None:
-        if cls is self._guard.cls and not self._is_dispatching:
-            self._instances.append(view)
-            vars(view)["dispatch"] = partial(self._dispatch, view)
+    def check(self, request: HttpRequest, response: Any) -> Any:
+        """A decorator may refuse or redirect a request by itself. A success with a key needs the guard."""
+        policy = self.guard.policy
+        if self.has_guarded or policy is None or request.method not in current().find_honoured_methods(policy):
+            return response
+        if 200 <= getattr(response, "status_code", 0) < 300 and has_key(request, elsewhere=policy.key is not None):
+            raise ImproperlyConfigured(
+                f"The as_view() of {self.guard.cls.__name__} has answered without calling the dispatch() of that "
+                "class, so nothing protects the request from a retry. Move that code into a handler."
+            )
+        return response
 
-    def _dispatch(self, view: Any, /, *args: Any, **kwargs: Any) -> Any:
-        del view.dispatch
-        if self._is_dispatching:
-            return view.dispatch(*args, **kwargs)
-        self.has_guarded = self._is_dispatching = True
+    def dispatch(self, view: Any, /, *args: Any, **kwargs: Any) -> Any:
+        self.has_guarded = self.is_dispatching = True
+        response = None
         try:
-            response = self._guard.dispatch(view, self._guard.policy, *args, **kwargs)
+            response = self.guard.dispatch(view, self.guard.policy, *args, **kwargs)
         finally:
-            self._is_dispatching = False  # The project's as_view() may try again with another instance.
-        return self._await(response) if type(response) is CoroutineType else response
+            if type(response) is not CoroutineType:
+                self._end_dispatch(view)
+        return self._await(view, response) if type(response) is CoroutineType else response
 
-    async def _await(self, response: Awaitable[Any]) -> Any:
-        self._is_dispatching = True
+    async def _await(self, view: Any, response: Awaitable[Any]) -> Any:
         try:
             return await response
         finally:
-            self._is_dispatching = False
+            self._end_dispatch(view)
+
+    def _end_dispatch(self, view: Any) -> None:
+        self.is_dispatching = False  # The project's as_view() may try again with another instance.
+        for name in self.guard.handlers:  # They refer to their instance, and would keep its request alive.
+            if isinstance(vars(view).get(name), GuardedHandler):  # self.post may be a blog post by now.
+                delattr(view, name)
 
 
-_visit: ContextVar[_Visit | None] = ContextVar("django_idempotency_visit", default=None)
+def _find_visit(request: Any) -> _Visit | None:
+    if visit := getattr(request, _VISIT, None):
+        return visit  # type: ignore[no-any-return]
+    # Another package may have replaced our wrapper by a view of its own.
+    guard = guard_of(getattr(getattr(request, "resolver_match", None), "func", None))
+    return _Visit(guard, request) if guard else None
 
-_watched: WeakSet[type] = WeakSet()
+
+_watching: WeakSet[Any] = WeakSet()
 
 
-def _watch_instances(watched: Any) -> None:
-    if watched in _watched:
-        return
-    _watched.add(watched)
-    own = watched.__new__ if "__new__" in vars(watched) else None
+def _watch_dispatch(cls: Any) -> None:
+    own = vars(cls).get("dispatch")
+    functions = [each for each in layers_of(own) if type(each) is FunctionType]
+    if any(each in _watching and closure_of(each)["cls"] is cls for each in functions):
+        return  # That of a base class does not count, which method_decorator may have wrapped.
+    unguarded = _find_unguarded_methods(cls)
+    # Looked up for each request, because a subclass may put further bases behind this class.
+    bind = own.__get__ if own is not None else lambda view, _: super(cls, view).dispatch
 
-    def new(cls: Any, /, *args: Any, **kwargs: Any) -> Any:
-        make = own or super(watched, cls).__new__
-        view = make(cls) if make is object.__new__ else make(cls, *args, **kwargs)
-        if visit := _visit.get():
-            visit.add(cls, view)
-        return view
+    @wraps(cls.dispatch)
+    def dispatch(view: Any, /, request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+        visit = None if request.method in unguarded else _find_visit(request)
+        if visit is None or visit.is_dispatching or visit.guard.cls is not cls:
+            return bind(view, cls)(request, *args, **kwargs)
+        return visit.dispatch(view, bind(view, cls), request, *args, **kwargs)
 
-    type.__setattr__(watched, "__new__", staticmethod(new))  # A metaclass may forbid changes.
+    _watching.add(markcoroutinefunction(dispatch) if iscoroutinefunction(cls.dispatch) else dispatch)
+    type.__setattr__(cls, "dispatch", dispatch)  # A metaclass may forbid changes.

@@ -81,7 +81,8 @@ def protect(
     GraphQL are never protected, and the pages of the admin cause no error.
 
     A class-based view keeps its class and its arguments. A decorator around ``as_view()`` would run again for each
-    retry, so it is refused, unless it is one of Django's for views or logins. The wrappers of ddtrace, Sentry,
+    retry, so it is refused, unless it is a plain one of Django, such as ``login_required`` or ``csrf_exempt``.
+    The wrappers of ddtrace, Sentry,
     OpenTelemetry, New Relic and Elastic APM are known too. That of another tracer can cause an error, so load the
     URLconf under that tracer before you deploy.
 

@@ -113,11 +113,11 @@ class ViewProtector:
         return list(handlers)
 
 
-def _dispatch(names: list[str], view: View, policy: IdempotencyPolicy, /, *args: Any, **kwargs: Any) -> Any:
+def _dispatch(names: list[str], view: View, policy: Any, dispatch: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Guard the handlers of a Django view, so that the access checks in its ``dispatch`` also run for a replay."""
     for name in names:
         vars(view)[name] = GuardedHandler(_handle, name, getattr(view, name), type(view), policy)
-    return view.dispatch(*args, **kwargs)
+    return dispatch(*args, **kwargs)
 
 
 def _handle(

@@ -1,8 +1,8 @@
 """``protect()`` and ``@idempotent`` guard the instance that the project's own view makes, and no other."""
 
 import gc
-from concurrent.futures import ThreadPoolExecutor
 from functools import wraps
+from inspect import signature
 from weakref import ref
 
 import pytest
@@ -11,17 +11,15 @@ from django.contrib.auth.models import Group, User
 from django.contrib.syndication.views import Feed
 from django.core.exceptions import ImproperlyConfigured
 from django.http import Http404, JsonResponse
+from django.template import engines
+from django.template.response import SimpleTemplateResponse
 from django.urls import path
 from django.views.decorators.cache import cache_page
 from rest_framework.permissions import BasePermission
 
-from django_idempotency import IdempotencyPolicy
-from django_idempotency.check_ids import short_id
 from django_idempotency.checks.registered import check_views
-from django_idempotency.drf import IdempotencyMixin, idempotent
-from django_idempotency.http import idempotent_view
+from django_idempotency.drf import idempotent
 from django_idempotency.urls import protect
-from django_idempotency.webhooks import webhook_policy
 
 from .views import Api, AsyncPage, Page, assert_replayed, namesake, order, staff_only
 
@@ -140,22 +138,48 @@ def test_an_asynchronous_view_that_it_calls_is_not_guarded(serve, send):
     assert_replayed(send(), send())
 
 
-@pytest.mark.parametrize("how", ["answers itself", "in a thread"])
-def test_a_success_with_a_key_that_has_passed_no_guard_is_an_error(serve, send, how):
-    class Own(Page):
-        def post(self, request):
-            return JsonResponse({})
+@each_way
+def test_a_view_that_another_package_builds_anew_stays_protected(serve, send, base, apply):
+    """django-injector and wireup do so, and read the signature of the class."""
 
+    class Own(base):
+        def __init__(self, mailer: int = 0):
+            super().__init__()
+
+    def rebuild(old):
+        def view(request):
+            self = old.view_class(**old.view_initkwargs, mailer=1)
+            self.setup(request)
+            return self.dispatch(request)
+
+        view.view_class, view.view_initkwargs = old.view_class, old.view_initkwargs
+        return view
+
+    patterns = [*apply(Own.as_view()), path("elsewhere", Own.as_view())]
+    for pattern in patterns[0], patterns[-1]:
+        pattern.callback = rebuild(pattern.callback)
+    serve(patterns)
+    assert_replayed(send(), send())
+    assert [send("/elsewhere").get("Idempotent-Replayed") for _ in range(2)] == [None, None]
+    assert list(signature(Own).parameters) == ["mailer"]
+
+
+@pytest.mark.parametrize("key", [None, "k"])
+def test_a_page_finds_the_post_that_its_view_has_set(serve, send, key):
+    class Comment(Page):
+        def post(self, request):
+            self.post = "a blog post"
+            return SimpleTemplateResponse(engines.all()[0].from_string("{{ view.post }}"), {"view": self})
+
+    serve(protect([path("", Comment.as_view())], mode="atomic", required=False))
+    assert send(key=key).content == b"a blog post"
+
+
+def test_a_success_with_a_key_that_has_passed_no_guard_is_an_error(serve, send):
+    class Own(Page):
         @classmethod
         def as_view(cls):
-            view = super().as_view()
-
-            @wraps(view)
-            def bypass(request):
-                with ThreadPoolExecutor() as pool:
-                    return pool.submit(view, request).result() if how == "in a thread" else JsonResponse({})
-
-            return bypass
+            return wraps(super().as_view())(lambda request: JsonResponse({}))
 
     serve(protect([path("", Own.as_view())], mode="atomic", required=False))
     assert send(key=None).status_code == 200
@@ -235,35 +259,6 @@ def test_a_feed_is_left_as_it_is(serve, feed):
     patterns = protect([path("", feed)], mode="atomic")
     serve(patterns)
     assert (patterns[0].callback, check_views()) == (feed, [])
-
-
-def find_unnamed_modes():
-    return [each for each in check_views() if short_id(each) == "W088"]
-
-
-WITHOUT_MODE = {
-    "mixin": namesake(Api, IdempotencyMixin).as_view(),
-    "policy of the class": namesake(Api, idempotency_policy=IdempotencyPolicy(required=False)).as_view(),
-    "idempotent": idempotent(Api.as_view()),
-    "idempotent_view": idempotent_view(order),
-}
-
-
-@pytest.mark.parametrize("name", WITHOUT_MODE)
-def test_the_check_names_a_view_that_has_another_mode_only_because_it_names_none(serve, name):
-    patterns = [path("", WITHOUT_MODE[name])]
-    serve(protect(patterns, mode="at_most_once"))
-    (warning,) = find_unnamed_modes()
-    assert ("ATOMIC" in warning.msg, 'mode="at_most_once"' in warning.hint) == (True, True)
-    for quiet in (patterns, protect(patterns, mode="atomic"), protect(protect(patterns, mode="atomic"), mode="leased")):
-        serve(quiet)
-        assert find_unnamed_modes() == []
-
-
-def test_the_check_accepts_a_mode_that_is_named_or_that_a_webhook_needs(serve):
-    views = [idempotent_view(mode="atomic")(order), idempotent_view(webhook_policy("shop", verify="elsewhere"))(order)]
-    serve(protect([path(f"{number}", view) for number, view in enumerate(views)], mode="at_most_once"))
-    assert find_unnamed_modes() == []
 
 
 def test_each_advice_to_add_the_mixin_names_the_mode(serve, send, caplog):
