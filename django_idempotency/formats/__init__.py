@@ -23,4 +23,7 @@ Today's code writes format 10, which adds:
 
 - In AT_MOST_ONCE mode, a correction replaces its refusal before the view runs. Format 9 left the claim beside it.
 - A recorded 412 or 428 has the note ``:refused-if``. Format 9 ignores it, so no precondition corrects it there.
+- A task has the id of its request's record, in a new column.
+- A deferred job of RQ names its draft, a message of django-huey its queue, and a call of a Celery task that takes a
+  lock may have ``packed_options``. Format 9 cannot read these, and leaves them unsent.
 """

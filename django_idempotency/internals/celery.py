@@ -19,6 +19,8 @@ from kombu.common import Broadcast
 from kombu.entity import Exchange, Queue, binding
 from kombu.messaging import Producer
 
+from . import redis
+
 
 class HookedTask(DjangoTask):  # type: ignore[misc]
     """The overrides of undocumented methods that ``IdempotentTask`` needs."""
@@ -181,11 +183,8 @@ def is_refusal(error: Exception, exchange: str) -> bool:
     """Return whether an error of ``publish()`` is an answer of the broker, which says that no queue has the message."""
     if isinstance(error, ChannelError):  # The exchange is missing, or forbidden.
         return True
-    is_of_redis = any(
-        each.__module__ == "redis.exceptions" and each.__name__ == "ResponseError" for each in type(error).__mro__
-    )
     # The broker or a queue is full. With a named exchange, that proves nothing: another queue may have the message.
-    return not exchange and (is_of_redis or isinstance(error, MessageNacked))
+    return not exchange and (redis.is_refusal(error) or isinstance(error, MessageNacked))
 
 
 _DELAY_EXCHANGE, _DELAY_BITS = "celery_delayed_27", 28

@@ -9,8 +9,8 @@ a row, the client would get its 201 while the broker is down, and the task would
 - An *alert*, which is a message from an ``except`` block, goes out after the rollback too, unless the process dies
   first, or a ``@once`` function has joined a transaction without a key that is rolled back after it has returned.
 - In a hook of ``on_commit``, the row commits by itself, and the message is sent at once.
-- Waiting for a result sends its message, and the others of the same task or group. So does polling, which is reading a
-  task's state three times or more over at least 50 milliseconds.
+- Waiting for a result sends its message, and the others of the same task or group. So does polling, which is a third
+  look at a task's state. Reads within 50 milliseconds, as by a serializer, are one look.
 - Nothing is deferred between phases, in AT_MOST_ONCE mode, or in a ``TestCase``.
 """
 
@@ -18,14 +18,17 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from itertools import count
 from time import monotonic
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ObjectDoesNotExist
 from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..claims.claim import Claim, find_current_claim, note_effect
 from ..claims.transactional import TransactionalClaim
@@ -48,8 +51,7 @@ from .stored_messages import encode_deferred_message
 
 logger = logging.getLogger("django_idempotency")
 
-_POLLING_LOOKS, _POLLING_SECONDS = 3, 0.05
-"""A view that reads the state of a task this often, and for this long, is waiting for it, so it must be sent now."""
+_POLLING_LOOKS, _SECONDS_OF_LOOK = 3, 0.05
 
 _is_sent_at_once: ContextVar[bool] = ContextVar("django_idempotency_is_sent_at_once", default=False)
 
@@ -110,6 +112,12 @@ def send_polled(task_ids: set[str]) -> None:
         tasks.send_early([task for task in tasks.find(task_ids) if task.note_look()])
 
 
+def find_waiting(task_id: str) -> list[DeferredTask]:
+    """Return the messages of this task that have neither left nor been rolled back, in the order of their calls."""
+    found = [task for tasks in _find_deferred_tasks() for task in tasks.find({task_id})]
+    return [task for task in found if task.is_stored or task.is_registered()]
+
+
 def _find_claims() -> Iterator[Claim]:
     """Yield the current claim, and then those of its callers."""
     claim = find_current_claim()
@@ -160,10 +168,11 @@ def _find_deferred_tasks() -> list[DeferredTasks]:
 class DeferredTask(TaskHook):
     """A message, and the hook of ``on_commit`` that sends it. Django drops it with a savepoint that is rolled back."""
 
+    connection: BaseDatabaseWrapper
     call: DeferredCall
     is_alert: bool
     record_id: UUID
-    row_id: UUID = field(default_factory=uuid4)
+    row_id: UUID
     """Not the id of the task, which need be neither a UUID nor unique."""
     is_stored: bool = False
     has_left: bool = False
@@ -201,8 +210,17 @@ class DeferredTask(TaskHook):
 
     def note_look(self) -> bool:
         """Note that the state of the task was read. Return whether somebody is polling."""
-        self._looks.append(monotonic())
-        return len(self._looks) >= _POLLING_LOOKS and self._looks[-1] - self._looks[0] >= _POLLING_SECONDS
+        if not self._looks or monotonic() - self._looks[-1] > _SECONDS_OF_LOOK:
+            self._looks.append(monotonic())
+        return len(self._looks) >= _POLLING_LOOKS
+
+    def is_registered(self) -> bool:
+        return any(hook is self for _, hook, _ in reversed(db.hooks_of(self.connection)))
+
+    def withdraw(self) -> None:
+        self.has_left = True
+        if self.is_stored:  # An earlier hook of on_commit is calling.
+            staged_tasks.delete(self.dispatcher.alias, [StagedTask(id=self.row_id)])
 
     def send_now(self) -> None:
         """:raises Exception: the broker has not confirmed the message. If it surely lacks it, it stays deferred."""
@@ -230,18 +248,24 @@ class DeferredTasks:
         self._connection = claim.connection
         self._alias = claim.store.alias
         self._tasks: list[DeferredTask] = []
+        self._by_task_id: dict[str, list[DeferredTask]] = defaultdict(list)
+        self._row_numbers = count(uuid4().int >> 24 << 24)
+        """Rows that are stored together have one time, so their ids tell a sweeper the order of the calls."""
         self._dispatcher = find_dispatcher(claim.connection)
         self._handled_at_commit: BaseException | None = None
         """The exception that was already being handled before the COMMIT, and so is no failure of the COMMIT."""
 
     def add(self, call: DeferredCall, *, is_alert: bool) -> None:
-        task = DeferredTask(self._dispatcher, call, is_alert, self._claim.record_id)
+        row_id = UUID(int=next(self._row_numbers))
+        task = DeferredTask(self._dispatcher, self._connection, call, is_alert, self._claim.record_id, row_id)
         self._tasks.append(task)
+        for task_id in call.task_ids:
+            self._by_task_id[task_id].append(task)
         task.register(self._connection)
 
     def find(self, task_ids: set[str]) -> list[DeferredTask]:
         """Return the messages without which these tasks would never run."""
-        return [task for task in self._tasks if not task.has_left and not task_ids.isdisjoint(task.call.task_ids)]
+        return [task for each in task_ids for task in self._by_task_id.get(each, ()) if not task.has_left]
 
     def send_early(self, awaited: list[DeferredTask]) -> None:
         """Send these messages, and those of the same tasks and groups, so that they run side by side."""

@@ -23,7 +23,7 @@ from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .errors import BrokerUnreachable, describe_failure
-from .queues.base import TAKEN, Resending
+from .queues.base import DEFERRED, TAKEN, Resending
 from .threads import is_hanging
 
 logger = logging.getLogger("django_idempotency")
@@ -42,6 +42,8 @@ class Dispatcher:
         self._has_client = has_client
         self._is_replicated: bool | None = None
         self._has_answered: dict[object, bool] = {}  # For each broker. False if it is unreachable.
+        self.passed_over: set[str] = set()
+        """The names of the deferred tasks that were not tried, because their broker is unreachable."""
         self._done: list[StagedTask] = []
         self._expected: dict[StagedTask, Resending] = {}
 
@@ -103,7 +105,8 @@ def keep(alias: str, row: StagedTask, error: Exception) -> None:
     reason = describe_failure(error)
     advice = f": {error}" if isinstance(error, LoggableError) else ""
     logger.warning("The task %s (%s) was not sent, and is kept: %s%s", row.name, row.pk, reason, advice)
-    staged_tasks.postpone(alias, row, reason)
+    keeps_place = row.kind in (DEFERRED, TAKEN) and isinstance(error, BrokerUnreachable)
+    staged_tasks.postpone(alias, row, reason, keeps_place=keeps_place)
 
 
 @contextmanager

@@ -8,7 +8,7 @@ class Unroutable(Exception):
 
 
 class BrokerUnreachable(Exception):
-    """The broker refuses connections, or does not answer."""
+    """The broker refuses connections or all messages, or does not answer."""
 
 
 class MayBeSent(Exception):

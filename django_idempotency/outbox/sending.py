@@ -92,6 +92,7 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
         unreachable |= {row.name for row, error in attempts.items() if isinstance(error, BrokerUnreachable)}
+        unreachable |= dispatcher.passed_over  # Otherwise, they could overtake the task that has failed.
         if should_stop():
             break
     return counted
@@ -131,6 +132,8 @@ def _send_deferred(dispatcher: Dispatcher, messages: dict[StagedTask, DeferredMe
     for row, message in messages.items():
         if dispatcher.may_try(message.broker):
             attempts[row] = send_once(dispatcher, row, message)
+        else:
+            dispatcher.passed_over.add(row.name)
         if time.monotonic() > deadline:
             break
     return attempts

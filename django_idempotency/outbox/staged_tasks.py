@@ -77,7 +77,7 @@ def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
 
 
 def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
-    """Return a batch of tasks, and hide it from other sweepers for a while.
+    """Return a batch of tasks in the order of their calls, and hide it from other sweepers for a while.
 
     :param without: the names of tasks to skip.
     """
@@ -91,7 +91,7 @@ def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
         _ask_coordinator(alias)
     elif rows:
         primaries[connection] = vars(rows[0])["primary"]
-    return rows
+    return sorted(rows, key=lambda row: (row.staged_at, row.pk))
 
 
 def take_own(alias: str, row: StagedTask) -> bool:
@@ -132,8 +132,9 @@ def change_kind(alias: str, row: StagedTask, old: str, new: str, *, deleting: Se
     return bool(_select(alias, [row]).filter(kind=old).update(kind=new, due_at=_in(_LEFT_TO_SWEEPER)))
 
 
-def postpone(alias: str, row: StagedTask, reason: str) -> None:
-    pause = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(row.failures, 10))
+def postpone(alias: str, row: StagedTask, reason: str, *, keeps_place: bool = False) -> None:
+    """:param keeps_place: it is due at once, so that the later messages of its request cannot overtake it."""
+    pause = 0 if keeps_place else min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(row.failures, 10))
     # A message whose confirmation was lost may have reached a worker all the same.
     unreported = _select(alias, [row]).filter(due_at__lt=first_never())
     unreported.update(due_at=_in(pause), failures=F("failures") + 1, last_error=reason)

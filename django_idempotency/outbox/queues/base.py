@@ -81,6 +81,8 @@ class DeferredCall:
     group: str | None = None
     error_class: type[Exception] = ConnectionError
     """What the queue raises if its broker fails."""
+    draft: str | None = None
+    """The key in Redis under which the view finds its job of RQ."""
 
     @property
     def related(self) -> set[str]:

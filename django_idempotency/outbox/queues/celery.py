@@ -13,7 +13,7 @@ from typing import Any
 from celery import current_app
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules
-from kombu import serialization
+from kombu import Exchange, Queue, serialization
 from kombu.exceptions import EncodeError, SerializerNotInstalled
 from kombu.utils import json
 
@@ -65,6 +65,23 @@ def describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[st
     return {"options": options, "staged_at": time.time()} | arguments
 
 
+def pack_options(task: Any, options: dict[str, Any]) -> Any:
+    """Serialize the options of a call as its arguments are, with the fields of a ``Queue`` in its place.
+
+    :raises EncodeError: that serializer cannot.
+    """
+    if isinstance(queue := options.get("queue"), Queue):
+        options = options | {"queue": queue.as_dict(recurse=True) | {"bindings": list(queue.bindings)}}
+    return serialization.dumps(options, options.get("serializer", task.serializer))  # type: ignore[no-untyped-call]
+
+
+def _unpack_options(task: Any, packed: Any) -> dict[str, Any]:
+    options: dict[str, Any] = _decode_arguments(task, *packed)
+    if isinstance(queue := options.get("queue"), dict):
+        options["queue"] = Queue(**queue | {"exchange": queue["exchange"] and Exchange(**queue["exchange"])})
+    return options
+
+
 def unpack_message(name: str, packed: bytes, staged_id: str) -> Message:
     content = json.loads(packed)  # type: ignore[no-untyped-call]
     if not content["publications"]:  # The task's own apply_async() has dropped the call, or sent it in another way.
@@ -111,7 +128,7 @@ def unpack_call(name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMe
 def read_call(task: Any, call: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any], dict[str, Any]]:
     """Return the arguments and the options of ``describe_call``. Durations count from that call."""
     args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
-    options = dict(call["options"])
+    options = dict(call["options"]) if "options" in call else _unpack_options(task, call["packed_options"])
     age = int(time.time() - call.get("staged_at", time.time()))
     for option in ("countdown", "expires"):
         if age > 0 and isinstance(seconds := options.get(option, getattr(task, option, None)), int | float):

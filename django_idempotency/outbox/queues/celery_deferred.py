@@ -22,7 +22,7 @@ from uuid import uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules, import_string
-from kombu.exceptions import OperationalError
+from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils import json
 
 from ...claims.claim import note_effect
@@ -34,7 +34,7 @@ from .. import celery_brokers, deferring
 from ..celery_messages import Publication, capture, serialize
 from ..errors import MayBeSent
 from .base import DeferredCall, DeferredMessage
-from .celery import describe_call, find_task, read_call
+from .celery import describe_call, find_task, pack_options, read_call
 
 
 def send_task(original: Callable[..., Any], app: Any, name: str, *args: Any, **options: Any) -> Any:
@@ -75,10 +75,17 @@ def apply_with_lock(original: Callable[..., Any], task: Any, *arguments: Any, **
     task_id = kept["task_id"] = kept.get("task_id") or str(uuid4())
     content = describe_call(task, args, kwargs, kept) | {
         "task_id": task_id,
+        "is_id_given": bool(options.get("task_id")),
         "task": [task.name, task.run.__module__, task.__name__],
         "class": f"{original.__module__}.{original.__qualname__.partition('.')[0]}",
         "schemas": read_schemas(),
     }
+    if not _is_storable(kept):
+        del content["options"]  # A sweeper of format 9 then keeps the call, which it would send without them.
+        try:
+            content["packed_options"] = pack_options(task, kept)
+        except EncodeError:
+            return original(task, **options)  # It takes its lock now, and only its message waits.
     followers = celery_calls.find_followers(task.name, args, kept)
     _defer(task.name, content, partial(_read_locking_call, task), followers, kept.get("group_id"))
     return task.AsyncResult(task_id)
@@ -136,18 +143,20 @@ def _pack(content: dict[str, Any]) -> bytes:
         text: str = json.dumps(content)  # type: ignore[no-untyped-call]
     except TypeError:
         # Celery passes on each option that it does not know, such as one for a router. RabbitMQ's client ignores them.
-        for options in content.get("publications") or [content["options"]]:
-            _drop_unstorable(options)
+        for options in content.get("publications", ()):
+            for name in options.keys() - {"body", "headers", "declare"}:
+                if not _is_storable(options[name]):
+                    del options[name]
         text = json.dumps(content)  # type: ignore[no-untyped-call]
     return text.encode()
 
 
-def _drop_unstorable(options: dict[str, Any]) -> None:
-    for name in options.keys() - {"body", "headers", "declare"}:
-        try:
-            json.dumps(options[name])  # type: ignore[no-untyped-call]
-        except TypeError:
-            del options[name]
+def _is_storable(value: object) -> bool:
+    try:
+        json.dumps(value)  # type: ignore[no-untyped-call]
+    except TypeError:
+        return False
+    return True
 
 
 def unpack(packed: bytes) -> DeferredMessage:
@@ -181,8 +190,10 @@ def _read_locking_call(task: Any, content: dict[str, Any]) -> DeferredMessage:
         except Exception as error:
             if type(error).__name__ not in ("AlreadyQueued", "DuplicateTaskError"):
                 raise
-        if not publications:  # Otherwise, whoever has got this id would wait for ever.
-            task.backend.mark_as_revoked(content["task_id"], "duplicate")
+        # Otherwise, whoever has got our id would wait for ever. An id of the caller may be that of the queued task.
+        if not publications and not content.get("is_id_given"):
+            with suppress(Exception):  # "rpc://" cannot. Another attempt could find no lock, and send the duplicate.
+                task.backend.mark_as_revoked(content["task_id"], "duplicate")
 
     def send(producers: Any) -> None:
         try:

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec import msgpack
 
 from ...claims.claim import note_effect
+from ...internals import redis
 from .. import deferring
 from ..errors import BrokerUnreachable, MayBeSent
 from .base import DeferredCall, DeferredMessage
@@ -23,13 +24,20 @@ def send_now(send: Callable[[], Any]) -> Any:
 
 def defer(queue: str, name: str, task_ids: Iterable[str], /, **arguments: Any) -> None:
     packed = queue.encode() + b"\n" + msgpack.encode(arguments)
-    deferring.defer(DeferredCall(name, packed, partial(unpack, packed), frozenset(task_ids)))
+    read = partial(unpack, packed)
+    deferring.defer(DeferredCall(name, packed, read, frozenset(task_ids), draft=arguments.get("draft")))
 
 
 def unpack(packed: bytes) -> DeferredMessage:
     queue, _, arguments = packed.partition(b"\n")
     read: Callable[..., DeferredMessage] = import_module(f".{queue.decode()}_deferred", __package__).read
     return read(**msgpack.decode(arguments))
+
+
+def find_enqueue(broker: object, library: str) -> Callable[..., Any]:
+    """Return the library's own ``enqueue``. An override has run at the call, where it could see the view's tenant."""
+    base: Any = next(each for each in type(broker).__mro__ if each.__module__.startswith(f"{library}."))
+    return partial(base.enqueue, broker)
 
 
 def build_message(
@@ -42,10 +50,10 @@ def build_message(
             raise BrokerUnreachable from error
 
     def send(producers: object) -> None:
-        connect(producers)  # No error of ``publish`` says whether the broker has the message.
+        connect(producers)  # Few errors of ``publish`` say whether the broker has the message.
         try:
             publish()
         except Exception as error:
-            raise MayBeSent from error
+            raise (BrokerUnreachable if redis.is_refusal(error) else MayBeSent) from error
 
     return DeferredMessage(connect, send, broker, task_id)

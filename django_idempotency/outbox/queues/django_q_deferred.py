@@ -45,10 +45,18 @@ def get_connection(*_: Any, **__: Any) -> Any:
 
 
 def read(task_id: str, task: str, path: str, list_key: str) -> DeferredMessage:
-    cluster = list_key.removeprefix("django_q:").removesuffix(":q")  # The broker for Redis adds these again.
-    connect = cache(partial(import_string(path), list_key=cluster))
+    @cache
+    def connect() -> Any:
+        cluster = list_key.removeprefix("django_q:").removesuffix(":q")  # The broker for Redis adds these again.
+        broker = import_string(path)(list_key=cluster)
+        broker.list_key = list_key  # A subclass may choose it by the tenant.
+        return broker
+
+    def publish() -> None:
+        common.find_enqueue(connect(), "django_q")(task)
+
     # The ping() of most brokers does not reach their server.
-    return common.build_message(path, task_id, lambda: connect().queue_size(), lambda: connect().enqueue(task))
+    return common.build_message(path, task_id, lambda: connect().queue_size(), publish)
 
 
 def look(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

@@ -11,6 +11,7 @@ from typing import Any
 import dramatiq.broker
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules
+from dramatiq.common import dq_name
 
 from .. import deferring
 from . import common
@@ -21,13 +22,15 @@ def enqueue(original: Callable[..., Any], broker: Any, message: Any, *, delay: i
     is_global = broker is dramatiq.broker.global_broker
     if not is_global or not deferring.must_defer():
         return common.send_now(partial(original, broker, message, delay=delay))
-    message = message.copy()
-    broker.emit_before("enqueue", message, delay)  # A middleware may add the tenant or the trace of the request.
     due = None if delay is None else time.time() + delay / 1000
-    ids = _find_ids(message.asdict())
-    common.defer("dramatiq", message.actor_name, ids, data=message.encode(), due=due, kind=type(broker).__name__)
-    broker.emit_after("enqueue", message, delay)
-    return message
+    sent = message.copy()
+    if due is not None:  # The middleware and the caller get the message as the broker would make it.
+        sent = sent.copy(queue_name=dq_name(message.queue_name), options={"eta": int(due * 1000)})
+    broker.emit_before("enqueue", sent, delay)  # A middleware may add the tenant or the trace of the request.
+    data = sent.copy(queue_name=message.queue_name).encode()
+    common.defer("dramatiq", sent.actor_name, _find_ids(sent.asdict()), data=data, due=due, kind=type(broker).__name__)
+    broker.emit_after("enqueue", sent, delay)
+    return sent
 
 
 def _find_ids(message: dict[str, Any]) -> set[str]:
@@ -45,19 +48,19 @@ def read(data: bytes, due: float | None, kind: str) -> DeferredMessage:
     broker.middleware = []  # It has run at the call.
     message = dramatiq.Message.decode(data)
     delay = None if due is None else max(0, round((due - time.time()) * 1000))
-    publish = partial(broker.enqueue, message, delay=delay)
+    publish = partial(common.find_enqueue(broker, "dramatiq"), message, delay=delay)
     return common.build_message(kind, message.message_id, partial(_ping, broker), publish)
 
 
 def _ping(broker: Any) -> None:
     if hasattr(broker, "client"):
         broker.client.ping()
-        return
-    try:
-        broker.connection.channel().close()
-    except Exception:  # noqa: BLE001 - RabbitMQ closes a connection that was idle
-        del broker.connection
-        broker.connection.channel().close()
+    elif hasattr(type(broker), "connection"):  # The broker for tests has no server.
+        try:
+            broker.connection.channel().close()
+        except Exception:  # noqa: BLE001 - RabbitMQ closes a connection that was idle
+            del broker.connection
+            broker.connection.channel().close()
 
 
 def look(original: Callable[..., Any], backend: Any, message: Any, **options: Any) -> Any:

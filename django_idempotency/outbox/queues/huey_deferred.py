@@ -1,4 +1,4 @@
-"""Deferred messages of Huey. A sweeper finds only the instance of ``huey.contrib.djhuey``, so others send at once."""
+"""Deferred messages of Huey. A sweeper finds only the instances that the settings describe, so others send at once."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from .. import deferring
@@ -18,15 +19,24 @@ _APP = "huey.contrib.djhuey"
 
 
 def enqueue(original: Callable[..., Any], storage: Any, data: bytes, priority: float | None = None) -> None:
-    huey: Any = getattr(sys.modules.get(_APP), "HUEY", None)
+    names = [""] if _APP in sys.modules else []
+    if "django_huey" in sys.modules:
+        names += getattr(settings, "DJANGO_HUEY", {}).get("queues", ())
+    queue = next((each for each in names if _find_huey(each).storage is storage), None)
     is_refused = priority and not storage.priority  # The caller must get that error.
-    if huey is None or storage is not huey.storage or is_refused or not deferring.must_defer():
+    if queue is None or is_refused or not deferring.must_defer():
         common.send_now(partial(original, storage, data, priority))
         return
-    task = huey.deserialize_task(data)
+    task = _find_huey(queue).deserialize_task(data)
     # One task of Huey carries all those of django.tasks.
     name = task.args[0] if task.name == "djtasks.run" else f"{task.__module__}.{task.name}"
-    common.defer("huey", name, _find_ids(task), task_id=task.id, data=data, priority=priority)
+    named = {"queue": queue} if queue else {}  # A sweeper of format 9 can send the others.
+    common.defer("huey", name, _find_ids(task), task_id=task.id, data=data, priority=priority, **named)
+
+
+def _find_huey(queue: str) -> Any:
+    """:param queue: the name of a queue of django-huey, or "" for Huey's own app."""
+    return import_module("django_huey").get_queue(queue) if queue else import_module(_APP).HUEY
 
 
 def _find_ids(task: Any) -> set[str]:
@@ -35,11 +45,12 @@ def _find_ids(task: Any) -> set[str]:
     return {task.id}.union(*map(_find_ids, followers))
 
 
-def read(task_id: str, data: bytes, priority: float | None) -> DeferredMessage:
-    huey = import_module(_APP).HUEY
+def read(task_id: str, data: bytes, priority: float | None, queue: str = "") -> DeferredMessage:
+    huey = _find_huey(queue)
     if huey.immediate:  # Its storage is in memory, where the task would be lost.
         raise ImproperlyConfigured("The task was deferred for a broker, but Huey is immediate in this process.")
-    return common.build_message(huey, task_id, huey.storage.queue_size, partial(huey.storage.enqueue, data, priority))
+    publish = partial(common.find_enqueue(huey.storage, "huey"), data, priority)
+    return common.build_message(huey, task_id, huey.storage.queue_size, publish)
 
 
 def wait(original: Callable[..., Any], result: Any, blocking: bool = False, *args: Any, **kwargs: Any) -> Any:

@@ -1,8 +1,8 @@
 """Deferred jobs of django-rq. A sweeper finds only the queues of ``RQ_QUEUES``, so others send at once.
 
 A view may read, change or cancel its job. So Redis gets a *draft* at the call: the hash of the job, which is in no
-queue and expires. A job whose id the project has chosen gets none, because after a rollback, the retry could take the
-draft for a job that is queued. If the view touches a job that has no draft, the job is sent.
+queue and expires. If the project has chosen the job's id, the draft has a key that only this request knows, because
+after a rollback, the retry would take it for a job that is queued.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from datetime import datetime, timedelta, timezone
 from functools import partial
 from importlib import import_module
 from typing import Any
+from uuid import uuid4
 
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS
 from redis import RedisError
 from rq import Queue
-from rq.exceptions import NoSuchJobError
 
 from ...claims.claim import find_current_claim
 from ...internals import rq
@@ -30,10 +30,10 @@ _DRAFT_LIFETIME = timedelta(days=1)
 """A job that waits longer for its sweep is restored from its row, without what the view has changed after the call."""
 
 
-def enqueue_call(original: Callable[..., Any], queue: Any, *args: Any, **kwargs: Any) -> Any:
+def enqueue_or_defer(original: Callable[..., Any], queue: Any, *args: Any, **kwargs: Any) -> Any:
     """In a transaction, django-rq returns None and waits for the COMMIT. That of a key must not count."""
     if rq.waits_for_commit(queue) and _is_only_in_transaction_of_key(find_current_claim()):
-        return queue.original_enqueue_call(*args, **kwargs)
+        return rq.find_bypass(queue, original)(*args, **kwargs)
     return original(queue, *args, **kwargs)
 
 
@@ -68,7 +68,12 @@ def enqueue_many(original: Callable[..., Any], queue: Any, job_datas: Any, *args
         return original(queue, job_datas, **options)
     if options.get("group_id") or not _must_defer(queue, options):
         return common.send_now(partial(original, queue, job_datas, **options))
-    return [Queue.enqueue_call(queue, **data._asdict()) for data in job_datas]
+    jobs = []
+    for data in job_datas:
+        fields = data._asdict()
+        at_front = fields.pop("at_front")
+        jobs.append(Queue.enqueue_job(queue, queue.create_job(**fields), at_front=at_front))
+    return jobs
 
 
 def _must_defer(queue: Any, options: dict[str, Any]) -> bool:
@@ -83,7 +88,7 @@ def _must_defer(queue: Any, options: dict[str, Any]) -> bool:
 
 def _describe(queue: Any) -> list[Any]:
     address = queue.connection.get_connection_kwargs()
-    return [queue.serializer, *map(address.get, ("host", "port", "path", "db"))]
+    return [queue.serializer, *map(address.get, ("host", "port", "path")), address.get("db") or 0]
 
 
 def _is_duplicate(job: Any, options: dict[str, Any]) -> bool:
@@ -91,56 +96,79 @@ def _is_duplicate(job: Any, options: dict[str, Any]) -> bool:
 
 
 def _defer(queue: Any, job: Any, due: float | None, options: dict[str, Any]) -> Any:
-    has_draft = not rq.has_id(job)
-    if has_draft:
-        with suppress(RedisError), job.connection.pipeline() as pipeline:
-            job.save(pipeline=pipeline)
-            pipeline.expire(job.key, _DRAFT_LIFETIME).execute()
+    draft = f"rq:draft:{uuid4()}" if rq.has_id(job) else job.key
     encode = job.connection.get_encoder().encode
     fields = {field: encode(value) for field, value in job.to_dict().items()}
-    stored = {"name": queue.name, "job_id": job.id, "fields": fields, "has_draft": has_draft}
+    if fields["status"] != b"deferred":  # A job that was cancelled or has failed may be queued again.
+        fields["status"] = b"queued" if due is None else b"scheduled"
+    with suppress(RedisError), job.connection.pipeline() as pipeline:
+        pipeline.hset(draft, mapping=fields).expire(draft, _DRAFT_LIFETIME).execute()
+    stored = {"name": queue.name, "job_id": job.id, "fields": fields, "draft": draft}
     common.defer("rq", job.func_name, [job.id], **stored, due=due, options=options)
     return job
 
 
 def read(
-    *, name: str, job_id: str, fields: dict[str, bytes], has_draft: bool, due: float | None, options: dict[str, Any]
+    *,
+    name: str,
+    job_id: str,
+    fields: dict[str, bytes],
+    due: float | None,
+    options: dict[str, Any],
+    draft: str | None = None,
+    has_draft: bool = False,
 ) -> DeferredMessage:
+    """:param has_draft: in format 9, whose drafts all had the key of their job."""
     queue = import_module("django_rq").get_queue(name, is_async=True)
     job = queue.job_class(job_id, connection=queue.connection, serializer=queue.serializer)
-    job.restore(fields)
 
-    def publish() -> None:
-        if has_draft:
-            queue.connection.persist(job.key)
-            with suppress(NoSuchJobError):
-                job.refresh()
-        if job.get_status(refresh=False) == "canceled" or _is_duplicate(job, options):
+    def publish() -> None:  # It runs in a thread without a claim, where job.key is the job's own.
+        hash_key = job.key if has_draft else draft
+        if hash_key == job.key:
+            queue.connection.persist(hash_key)
+        job.restore(fields | (queue.connection.hgetall(hash_key) if hash_key else {}))
+        if _is_duplicate(job, options):
             return
-        if due is None:
-            queue.enqueue_job(job, **options)
+        # Not the methods of a subclass, which have run at the call, where they could see the view's tenant.
+        if job.get_status(refresh=False) == "canceled":
+            job.save()
+        elif due is None:
+            Queue.enqueue_job(queue, job, **options)
         else:
-            queue.schedule_job(job, datetime.fromtimestamp(due, timezone.utc), **options)
+            Queue.schedule_job(queue, job, datetime.fromtimestamp(due, timezone.utc), **options)
+        if draft not in (None, job.key):
+            with suppress(RedisError):  # The job is sent, and the draft expires.
+                queue.connection.delete(draft)
 
     return common.build_message(("rq", name), job_id, queue.connection.ping, publish)
 
 
+def key_for(original: Callable[..., Any], job_class: Any, job_id: str) -> Any:
+    waiting = deferring.find_waiting(job_id)
+    return (waiting and waiting[-1].call.draft) or original(job_class, job_id)
+
+
 def look(original: Callable[..., Any], job: Any, *args: Any, **kwargs: Any) -> Any:
-    if kwargs.get("pipeline") is not None:  # as for the draft
-        return original(job, *args, **kwargs)
-    if not job.connection.exists(job.key):
-        deferring.send_awaited(rq.find_needed_ids(job))
     result = original(job, *args, **kwargs)
-    deferring.send_polled(rq.find_needed_ids(job))  # Only now does a job that is fetched know its dependencies.
+    deferring.send_polled(_find_needed_ids(job))  # Only now does a job that is fetched know its dependencies.
     return result
+
+
+def _find_needed_ids(job: Any) -> set[str]:
+    """Return the id of a job, and those of the deferred jobs that must run before it."""
+    ids = [each for each in rq.list_dependencies(job) if deferring.find_waiting(each)]
+    earlier = filter(None, job.fetch_many(ids, job.connection, job.serializer)) if ids else ()
+    return {job.id, *ids}.union(*map(_find_needed_ids, earlier))
 
 
 def wait(original: Callable[..., Any], job: Any, timeout: int = 0) -> Any:
     if timeout:
-        deferring.send_awaited(rq.find_needed_ids(job))
+        deferring.send_awaited(_find_needed_ids(job))
     return look(original, job, timeout)
 
 
 def delete(original: Callable[..., Any], job: Any, *args: Any, **kwargs: Any) -> Any:
-    deferring.send_awaited({job.id})  # Otherwise, its row would bring it back.
-    return original(job, *args, **kwargs)
+    result = original(job, *args, **kwargs)
+    for task in deferring.find_waiting(job.id):
+        task.withdraw()
+    return result

@@ -111,7 +111,7 @@ def test_a_view_gets_the_results_that_it_waits_for(start, broker, web_worker):
 @pytest.mark.parametrize("broker", ["redis"], indirect=True)
 def test_a_task_of_celery_singleton_or_celery_once_runs_once_after_a_rollback_and_a_retry(start, broker, web_worker):
     assert run(web_worker("fail_and_retry", 0, module=LOCKING)) == 0
-    sweep_and_drain(broker, start("worker", f"--include={LOCKING}", "--concurrency=1", LOG_LEVEL="INFO"))
+    sweep_and_drain(broker, start_locking_worker(start))
     assert ([invoices.written(order) for order in range(2)], StagedTask.objects.count()) == ([1, 1], 0)
 
 
@@ -120,8 +120,28 @@ def test_celery_singleton_and_celery_once_drop_a_duplicate_after_the_commit_and_
     assert run(web_worker("call_twice", 0, module=LOCKING)) == 0
     assert run(web_worker("call_twice", 2, kill_at="before_hooks", module=LOCKING)) == -signal.SIGKILL
     assert StagedTask.objects.count() == 4
-    sweep_and_drain(broker, start("worker", f"--include={LOCKING}", "--concurrency=1", LOG_LEVEL="INFO"))
+    sweep_and_drain(broker, start_locking_worker(start))
     assert ([invoices.written(order) for order in range(4)], StagedTask.objects.count()) == ([1] * 4, 0)
+
+
+@pytest.mark.parametrize("broker", ["redis"], indirect=True)
+def test_a_duplicate_is_dropped_for_good_although_the_backend_cannot_note_that(start, broker, web_worker):
+    assert run(web_worker("call_twice_with_rpc", 0, module=LOCKING)) == 0
+    assert StagedTask.objects.count() == 0  # A later attempt would find the lock gone.
+    sweep_and_drain(broker, start_locking_worker(start))
+    assert invoices.written(0) == 1
+
+
+@pytest.mark.parametrize("broker", ["redis"], indirect=True)
+def test_a_call_that_takes_a_lock_keeps_options_that_json_cannot_store(start, broker, web_worker):
+    assert run(web_worker("fail_and_retry_with_options", 0, module=LOCKING)) == 0
+    sweep_and_drain(broker, start_locking_worker(start))
+    assert [invoices.written(order) for order in range(3)] == [1, 1, 1]
+
+
+def start_locking_worker(start):
+    """Celery refuses pickle under root."""
+    return start("worker", f"--include={LOCKING}", "--concurrency=1", LOG_LEVEL="INFO", C_FORCE_ROOT="yes")
 
 
 def take_orders(broker, queue):
@@ -238,7 +258,10 @@ def do_nothing():
     pass
 
 
-def test_whoever_waits_for_a_duplicate_of_celery_singleton_learns_that_it_is_dropped(transactional_db, broker, rf):
+@pytest.mark.parametrize(("task_id", "states"), [(None, ["PENDING", "REVOKED"]), ("own", ["PENDING", "PENDING"])])
+def test_a_duplicate_of_celery_singleton_is_revoked_unless_it_has_the_id_of_the_queued_task(
+    transactional_db, broker, rf, task_id, states
+):
     if not broker.url.startswith("redis"):
         pytest.skip("The lock needs Redis.")
     name = str(uuid4())
@@ -246,7 +269,7 @@ def test_whoever_waits_for_a_duplicate_of_celery_singleton_learns_that_it_is_dro
     @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
     def view(request):
         invoices.post("order", 1)
-        results.extend(task.delay() for _ in range(2))
+        results.extend(task.apply_async(task_id=task_id) for _ in range(2))
         return HttpResponse(status=201)
 
     results = []
@@ -254,4 +277,4 @@ def test_whoever_waits_for_a_duplicate_of_celery_singleton_learns_that_it_is_dro
         shop.conf.singleton_backend_url = broker.url
         task = shop.task(do_nothing, name=name, base=Singleton, lock_expiry=30, shared=False)
         view(rf.post("/", headers={"Idempotency-Key": name}))
-        assert [each.state for each in results] == ["PENDING", "REVOKED"]
+        assert [each.state for each in results] == states

@@ -1,6 +1,7 @@
 """Messages of Huey, Django Q, django-rq and Dramatiq are deferred. Each queue has its real worker."""
 
 import pickle
+import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from uuid import uuid4
@@ -18,10 +19,11 @@ pytestmark = pytest.mark.thorough
 ON_REDIS = ["huey", "q", "rq", "dramatiq"]
 STARTS = [
     *ON_REDIS,
-    *("huey scheduled", "huey pipeline", "huey django.tasks"),
+    *("django-huey", "huey scheduled", "huey pipeline", "huey django.tasks"),
     *("q cached", "q group", "q chain", "q iter"),
     *("rq scheduled", "rq many", "rq unique", "rq unless queued", "rq in block"),
-    *("rq dependent", "rq depended on"),
+    *("rq dependent", "rq depended on", "rq unless exists", "rq get_status", "rq save_meta", "rq refresh"),
+    *("rq other deleted", "rq serialized"),
     *("dramatiq delayed", "dramatiq group", "rabbitmq", "rabbitmq delayed"),
 ]
 WAITS = [
@@ -136,8 +138,9 @@ def test_the_hash_of_a_job_that_is_rolled_back_expires(shop, order):
     assert shop.redis.ttl(f"rq:job:{job_id}") > 0
 
 
-def test_a_view_can_read_and_change_its_job_without_sending_it(shop, order):
-    job_id, status = shop.post("rq changed", order)["result"]
+@pytest.mark.parametrize("way", ["rq changed", "rq changed with own id"])
+def test_a_view_can_read_and_change_its_job_without_sending_it(shop, way, order):
+    job_id, status = shop.post(way, order)["result"]
     assert status == "queued"
     assert shop.find_runs("rq", order) == ["row"]
     assert pickle.loads(shop.redis.execute_command("HGET", f"rq:job:{job_id}", "meta", NEVER_DECODE=True)) == {
@@ -159,3 +162,68 @@ def test_a_job_for_a_queue_that_a_sweeper_would_not_find_goes_out_at_once(shop, 
 def test_a_middleware_of_dramatiq_runs_in_the_context_of_the_view(shop, order):
     message_id = shop.post("dramatiq for tenant", order)["result"]
     assert eventually(lambda: shop.redis.get(f"tenant:{message_id}"), "the task has run") == order
+
+
+@pytest.mark.parametrize("why", ["full", "read-only"])
+@pytest.mark.parametrize("way", ON_REDIS)
+def test_a_sweep_sends_the_task_that_redis_has_refused(shop, way, why, order):
+    shop.find_runs(way, order)  # This starts the worker.
+    with shop.refusing(why):
+        assert shop.post(way, order)["status"] == 201
+        assert shop.call("sweep") == {"tasks_kept": 1}
+    assert shop.call("sweep") == {"tasks_sent": 1}
+    assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])
+
+
+@pytest.mark.parametrize(
+    ("way", "steps"),
+    [*((f"{each} steps", [*"012345"]) for each in ON_REDIS), ("rq charged and shipped", ["charge", "shipment"])],
+)
+def test_after_an_outage_the_tasks_of_a_request_run_in_the_order_of_their_calls(shop, way, steps, order):
+    try:
+        shop.post(way, order, outage=True)
+        shop.call("sweep", 3)
+    finally:
+        shop.call("end_outage")
+    assert shop.call("sweep", 3) == {"tasks_sent": len(steps)}
+    eventually(lambda: shop.redis.llen(f"steps:{order}") == len(steps), "all have run")
+    assert shop.redis.lrange(f"steps:{order}", 0, -1) == steps
+
+
+@pytest.mark.parametrize("worker", ["q", "rq", "dramatiq"])
+def test_an_override_of_enqueue_runs_once_and_sees_the_tenant_of_the_view(shop, worker, order):
+    shop.redis.delete("overrides")
+    shop.post(f"{worker} subclass", order)
+    assert shop.redis.lrange("overrides", 0, -1) == [order]
+    assert shop.find_runs(worker, order) == ["row"]
+
+
+def test_a_delayed_message_of_dramatiq_has_its_eta(shop, order):
+    assert 10 < shop.post("dramatiq eta", order, status=500)["result"] / 1000 - time.time() <= 20
+
+
+def test_the_stub_of_dramatiq_gets_its_message_after_the_commit(shop, order):
+    assert (shop.post("dramatiq stubbed", order)["result"], shop.redis.get(f"stubbed:{order}")) == (0, "1")
+
+
+def leave_unsent(shop, way, order, **options):
+    try:
+        shop.post(way, order, outage=True, **options)
+    finally:
+        shop.call("end_outage")
+
+
+@pytest.mark.parametrize("way", ["huey", "q", "rq bare", "rq bare with own id", "dramatiq"])
+def test_a_message_that_the_latest_release_has_stored_is_sent(shop, way, order):
+    leave_unsent(shop, way, order, released=True)
+    assert shop.call("sweep") == {"tasks_sent": 1}
+    assert shop.find_runs(way, order) == ["row"]
+
+
+@pytest.mark.parametrize("way", [*ON_REDIS, "django-huey", "rq refresh"])
+def test_a_sweeper_of_the_latest_release_sends_a_new_message_or_keeps_it(shop, way, order):
+    leave_unsent(shop, way, order)
+    is_readable = way in ("huey", "q", "dramatiq")
+    assert shop.call("sweep", released=True) == {"tasks_sent" if is_readable else "tasks_kept": 1}
+    shop.call("sweep")
+    assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])

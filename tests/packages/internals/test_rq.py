@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from django_idempotency.internals.rq import find_needed_ids, has_id, waits_for_commit
+from django_idempotency.internals.rq import has_id, list_dependencies, waits_for_commit
 
 pytestmark = pytest.mark.full
 
@@ -28,5 +28,4 @@ def test_a_new_job_has_no_id_unless_it_was_given_one(build_queue):
 
 def test_a_job_needs_its_dependencies(build_queue):
     job = build_queue().create_job(print, job_id="receipt-1", depends_on="invoice-1")
-    with mock.patch.object(job, "fetch_dependencies", return_value=[]):
-        assert find_needed_ids(job) == {"receipt-1", "invoice-1"}
+    assert list_dependencies(job) == ["invoice-1"]

@@ -5,6 +5,7 @@ import os
 from celery import current_app, shared_task
 from celery_once import QueueOnce
 from celery_singleton import Singleton
+from kombu import Exchange, Queue
 
 from . import invoices
 from .deferred_invoices import post
@@ -12,6 +13,7 @@ from .deferred_invoices import post
 _URL, _QUEUE = os.environ["CELERY_BROKER_URL"], os.environ["CELERY_TASK_DEFAULT_QUEUE"]
 
 current_app.conf.update(
+    accept_content=["json", "pickle"],
     singleton_backend_url=_URL,
     singleton_key_prefix=f"{_QUEUE}:lock:",
     ONCE={"backend": "celery_once.backends.Redis", "settings": {"url": _URL, "default_timeout": 300}},
@@ -40,3 +42,27 @@ def fail_and_retry(order):
 
 def call_twice(order):
     post(order, lambda: [_call_both(order, graceful=False) for _ in range(2)])
+
+
+def call_twice_with_rpc(order):
+    """This backend cannot note that the duplicate is dropped."""
+    current_app.conf.result_backend = "rpc://"
+    post(order, lambda: [singleton.delay(order) for _ in range(2)])
+
+
+def fail_and_retry_with_options(order):
+    """Without its option, the first task would go to a queue that has no worker, and the second would have no link."""
+    current_app.conf.task_routes = {singleton.name: {"queue": f"{_QUEUE}.unserved"}}
+
+    def call():
+        singleton.apply_async([order], queue=Queue(_QUEUE, Exchange(_QUEUE), routing_key=_QUEUE))
+        link = count_items.si(order + 2, {"a set"})
+        queue_once.apply_async([order + 1], link=link, serializer="pickle")
+
+    for status in 500, 201:
+        post(order, call, status=status)
+
+
+@shared_task(name="tests.count_items", serializer="pickle")
+def count_items(order, items):
+    invoices.post(f"invoice {order}", len(items))

@@ -12,6 +12,7 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "django_idempotency",
     "huey.contrib.djhuey",
+    "django_huey",
     "django_q",
     "django_rq",
     __package__,
@@ -20,6 +21,8 @@ DATABASES = {"default": GIVEN["database"], "other": {**GIVEN["database"]}}
 CACHES = {"default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": REDIS}}
 
 HUEY = {"name": "shop", "url": REDIS, "immediate": False}
+DJANGO_HUEY = {"default": "mail", "queues": {"mail": {"name": "mail", "url": REDIS, "immediate": False}}}
 Q_CLUSTER = {"name": "shop", "redis": REDIS, "workers": 1, "timeout": 30, "retry": 60}
+RQ = {"QUEUE_CLASS": f"{__package__}.tasks.QueueOfTenants"}
 RQ_QUEUES = {"default": {"URL": REDIS}}
 TASKS = {"default": {"BACKEND": "huey.contrib.djhuey.tasks_backend.HueyBackend"}}

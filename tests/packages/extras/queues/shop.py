@@ -2,21 +2,24 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from uuid import uuid4
 
 import redis
 
 from tests.support.processes.brokers import broker_of
+from tests.support.repository.releases import LATEST_RELEASE, export
 from tests.support.repository.walkthrough import REPOSITORY
 from tests.support.timing.waiting import eventually
 
 _DRAMATIQ = ["dramatiq", f"{__package__}.tasks", "--processes=1", "--threads=1"]
 _WORKERS = {
     "huey": ["django", "run_huey", "--delay=0.01", "--max-delay=0.05"],
+    "django-huey": ["django", "djangohuey", "--queue=mail", "--delay=0.01", "--max-delay=0.05"],
     "q": ["django", "qcluster"],
     "rq": ["django", "rqworker", "--with-scheduler"],
     "dramatiq": _DRAMATIQ,
@@ -39,13 +42,36 @@ class Shop(ExitStack):
         self.redis = self.enter_context(redis.Redis.from_url(self._given["redis"], decode_responses=True))
         self.call("migrate")
 
-    def _start(self, command, given=(), **options):
+    @contextmanager
+    def refusing(self, why):
+        """Lead the web process to a Redis that is full or read-only. The workers keep theirs."""
+        socket = self._socket.with_name(why)
+        options = {"full": ["--maxmemory", "1"], "read-only": ["--replicaof", "127.0.0.1", "0"]}[why]
+        server = self._start(["redis-server", "--port", "0", "--unixsocket", socket, "--save", "", *options])
+        eventually(socket.exists, "Redis has started")
+        self._lead_to(socket, away_from=self._socket)
+        try:
+            yield
+        finally:
+            self._lead_to(self._socket, away_from=socket)
+            _kill_group(server)
+            socket.unlink()
+
+    def _lead_to(self, socket, *, away_from):
+        self._link.unlink()
+        self._link.symlink_to(socket)
+        with redis.Redis.from_url(f"unix://{away_from}") as server:
+            for client in server.client_list():
+                if client["name"] == "web":
+                    server.client_kill_filter(_id=client["id"])
+
+    def _start(self, command, given=(), cwd=REPOSITORY, **options):
         environment = os.environ | {
             "DJANGO_SETTINGS_MODULE": f"{__package__}.settings",
             "QUEUES_PROJECT": json.dumps(self._given | dict(given)),
             "dramatiq_worker_timeout": "50",
         }
-        process = subprocess.Popen(command, cwd=REPOSITORY, env=environment, start_new_session=True, **options)
+        process = subprocess.Popen(command, cwd=cwd, env=environment, start_new_session=True, **options)
         self.enter_context(process)
         self.callback(_kill_group, process)
         return process
@@ -60,14 +86,23 @@ class Shop(ExitStack):
             for suffix in ("", ".DQ", ".XQ"):
                 connection.default_channel.queue_delete(self._queue + suffix)
 
-    def call(self, name, *args, rabbitmq=False, **kwargs):
+    def _export_release(self):
+        """Return a folder with the package of the latest release, and with today's tests."""
+        folder = export(LATEST_RELEASE, self._socket.with_name("release"))
+        shutil.rmtree(folder / "tests")
+        (folder / "tests").symlink_to(REPOSITORY / "tests")
+        return folder
+
+    def call(self, name, *args, rabbitmq=False, released=False, **kwargs):
         """Call a function of ``web.py``."""
-        if rabbitmq not in self._webs:
+        if (rabbitmq, released) not in self._webs:
             given = self._choose_broker("rabbitmq" if rabbitmq else None)
             given["redis"] = f"unix://{self._link}?client_name=web"
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-            self._webs[rabbitmq] = self._start([sys.executable, "-m", f"{__package__}.web"], given, **pipes)
-        web = self._webs[rabbitmq]
+            cwd = self._export_release() if released else REPOSITORY
+            command = [sys.executable, "-m", f"{__package__}.web"]
+            self._webs[rabbitmq, released] = self._start(command, given, cwd=cwd, **pipes)
+        web = self._webs[rabbitmq, released]
         print(json.dumps([name, args, kwargs]), file=web.stdin, flush=True)
         answer = json.loads(web.stdout.readline())
         assert "error" not in answer, answer["error"]

@@ -1,5 +1,6 @@
 """One task for each queue. It notes in Redis that it has run, and whether it has seen the row of its view."""
 
+import threading
 from contextvars import ContextVar
 
 import django
@@ -16,6 +17,9 @@ from dramatiq.results.backends import RedisBackend
 if not apps.ready:  # The worker of Dramatiq imports only this module.
     django.setup()
 
+import django_huey
+from django_q.brokers.redis_broker import Redis as QRedis
+from django_rq.queues import DjangoRQ
 from huey.contrib import djhuey
 
 server = redis.Redis.from_url(settings.REDIS)
@@ -33,6 +37,34 @@ def echo(value):
     return value
 
 
+def note(order, step):
+    server.rpush(f"steps:{order}", step)
+
+
+def note_enqueue():
+    """The overrides below note whose tenant they see. Only the view's thread has one."""
+    if tenant.get() or threading.current_thread().name == "idempotency-outbox":
+        server.rpush("overrides", str(tenant.get()))
+
+
+class QueueOfTenants(DjangoRQ):
+    def enqueue_job(self, *args, **options):
+        note_enqueue()
+        return super().enqueue_job(*args, **options)
+
+
+class QBrokerOfTenants(QRedis):
+    def enqueue(self, task):
+        note_enqueue()
+        return super().enqueue(task)
+
+
+class BrokerOfTenants(RedisBroker):
+    def enqueue(self, message, *, delay=None):
+        note_enqueue()
+        return super().enqueue(message, delay=delay)
+
+
 class Tenants(dramatiq.Middleware):
     def before_enqueue(self, broker, message, delay):
         message.options["tenant"] = tenant.get()
@@ -42,13 +74,14 @@ class Tenants(dramatiq.Middleware):
 
 
 RABBITMQ, QUEUE = settings.GIVEN.get("rabbitmq"), settings.GIVEN.get("queue", "default")
-broker = RabbitmqBroker(url=RABBITMQ) if RABBITMQ else RedisBroker(url=settings.REDIS)
+broker = RabbitmqBroker(url=RABBITMQ) if RABBITMQ else BrokerOfTenants(url=settings.REDIS)
 broker.add_middleware(Results(backend=RedisBackend(url=settings.REDIS), store_results=True))
 broker.add_middleware(Tenants())
 dramatiq.set_broker(broker)
 
-dramatiq_ship, dramatiq_echo = (dramatiq.actor(each, queue_name=QUEUE) for each in (ship, echo))
-huey_ship, huey_echo = (djhuey.task()(each) for each in (ship, echo))
+dramatiq_ship, dramatiq_echo, dramatiq_note = (dramatiq.actor(each, queue_name=QUEUE) for each in (ship, echo, note))
+huey_ship, huey_echo, huey_note = (djhuey.task()(each) for each in (ship, echo, note))
+mail_ship = django_huey.task(queue="mail")(ship)
 
 if django.VERSION >= (6, 0):
     from django.tasks import task

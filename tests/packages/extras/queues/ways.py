@@ -14,6 +14,7 @@ from django.utils import timezone
 from django_q import tasks as q
 from django_q.brokers.orm import ORM
 from django_q.conf import Conf
+from dramatiq.brokers.stub import StubBroker
 from dramatiq.results import ResultMissing
 from huey import chord, group
 from huey.contrib import djhuey
@@ -22,7 +23,7 @@ from rq import Queue
 from rq.job import Job
 
 from . import tasks
-from .tasks import dramatiq_echo, dramatiq_ship, echo, huey_echo, huey_ship, ship
+from .tasks import dramatiq_echo, dramatiq_ship, echo, huey_echo, huey_ship, note, ship
 
 SECONDS = 20
 MS = SECONDS * 1000
@@ -48,8 +49,58 @@ def rq_unless_queued(order):
         rq.enqueue(ship, order, job_id=order)
 
 
-def rq_changed(order):
-    job = rq.enqueue(ship, order, meta={"step": 1})
+def rq_unless_exists(order):
+    for _ in range(2):
+        if not Job.exists(order, rq.connection):
+            rq.enqueue(ship, order, job_id=order)
+
+
+def rq_touched(touch, order):
+    job = rq.enqueue(ship, order, job_id=order)
+    touch(job)
+
+
+def rq_other_deleted(order):
+    rq.enqueue(ship, order)
+    rq.enqueue(ship, f"not {order}").delete()
+
+
+def rq_serialized(order):
+    job = rq.enqueue(ship, order)
+    job.get_status()
+    time.sleep(0.06)
+    return [job.is_finished, job.is_failed, job.get_status()]
+
+
+def rq_charged_and_shipped(order):
+    charge = rq.enqueue(note, order, "charge", job_id=f"charge-{order}")
+    rq.enqueue(note, order, "shipment", depends_on=charge, at_front=True)
+
+
+def in_steps(start, order):
+    for step in "012345":
+        start(order, step)
+
+
+def for_tenant(start, order):
+    token = tasks.tenant.set(order)
+    start(order)
+    tasks.tenant.reset(token)
+
+
+def dramatiq_stubbed(order):
+    """Return how many messages the stub has at the call, and after the COMMIT."""
+    real, stub = dramatiq.get_broker(), StubBroker()
+    dramatiq.set_broker(stub)
+    stub.declare_queue("default")
+    stub.enqueue(dramatiq_ship.message(order))
+    transaction.on_commit(partial(dramatiq.set_broker, real))
+    transaction.on_commit(lambda: tasks.server.set(f"stubbed:{order}", stub.queues["default"].qsize()))
+    return stub.queues["default"].qsize()
+
+
+def rq_changed(order, **options):
+    job = rq.enqueue(ship, order, meta={"step": 1}, **options)
     job.meta["step"] = 2
     job.save_meta()
     return [job.id, job.get_status()]
@@ -81,8 +132,10 @@ def huey_immediate(order):
 
 
 def dramatiq_for_tenant(order):
-    tasks.tenant.set(order)
-    return dramatiq_ship.send(order).message_id
+    token = tasks.tenant.set(order)
+    message = dramatiq_ship.send(order)
+    tasks.tenant.reset(token)
+    return message.message_id
 
 
 STARTS = {
@@ -90,6 +143,7 @@ STARTS = {
     "huey scheduled": lambda order: huey_ship.schedule((order,), delay=SOON),
     "huey pipeline": lambda order: djhuey.enqueue(huey_echo.s(order).then(huey_ship)),
     "huey django.tasks": lambda order: tasks.django_ship.enqueue(order),  # noqa: PLW0108 - Django 5.2 lacks it
+    "django-huey": tasks.mail_ship,
     "q": lambda order: q.async_task(ship, order),
     "q cached": lambda order: q.async_task(ship, order, cached=60),
     "q group": lambda order: q.async_task(ship, order, group=order),
@@ -102,6 +156,12 @@ STARTS = {
     "rq depended on": lambda order: rq.enqueue(echo, order, depends_on=rq.enqueue(ship, order)),
     "rq unique": lambda order: rq.enqueue(ship, order, job_id=order, unique=True),
     "rq unless queued": rq_unless_queued,
+    "rq unless exists": rq_unless_exists,
+    "rq get_status": partial(rq_touched, lambda job: job.get_status()),
+    "rq save_meta": partial(rq_touched, lambda job: job.save_meta()),
+    "rq refresh": partial(rq_touched, lambda job: job.refresh()),
+    "rq other deleted": rq_other_deleted,
+    "rq serialized": rq_serialized,
     "rq in block": rq_in_block,
     "dramatiq": dramatiq_ship.send,
     "dramatiq delayed": lambda order: dramatiq_ship.send_with_options(args=(order,), delay=SOON),
@@ -199,7 +259,20 @@ OTHERS = {
     "huey immediate": huey_immediate,
     "rq sync": lambda order: django_rq.get_queue(is_async=False).enqueue(echo, order).return_value(),
     "rq changed": rq_changed,
+    "rq changed with own id": lambda order: rq_changed(order, job_id=order),
     "rq withdrawn": rq_withdrawn,
+    "rq charged and shipped": rq_charged_and_shipped,
+    "huey steps": partial(in_steps, tasks.huey_note),
+    "q steps": partial(in_steps, partial(q.async_task, note)),
+    "rq steps": partial(in_steps, partial(rq.enqueue, note)),
+    "dramatiq steps": partial(in_steps, tasks.dramatiq_note.send),
+    "q subclass": partial(for_tenant, lambda order: q.async_task(ship, order, broker=tasks.QBrokerOfTenants())),
+    "rq subclass": partial(for_tenant, partial(rq.enqueue, ship)),
+    "dramatiq subclass": partial(for_tenant, dramatiq_ship.send),
+    "dramatiq eta": lambda order: dramatiq_ship.send_with_options(args=(order,), delay=MS).options["eta"],
+    "dramatiq stubbed": dramatiq_stubbed,
     "rq elsewhere": rq_elsewhere,
+    "rq bare": lambda order: Queue(connection=rq.connection).enqueue(ship, order),
+    "rq bare with own id": lambda order: Queue(connection=rq.connection).enqueue(ship, order, job_id=order),
     "dramatiq for tenant": dramatiq_for_tenant,
 }

@@ -12,6 +12,7 @@ import redis
 from django.conf import settings
 from django.core.management import call_command
 from django.db import transaction
+from django.db.models import F
 from django.http import JsonResponse
 from django.test import RequestFactory
 from django.utils import timezone
@@ -85,8 +86,8 @@ def end_outage():
     LINK.with_suffix(".away").rename(LINK)
 
 
-def sweep():
-    StagedTask.objects.update(due_at=timezone.now() - timedelta(minutes=1))
+def sweep(seconds_later=600):
+    StagedTask.objects.update(due_at=F("due_at") - timedelta(seconds=seconds_later))
     return send_due("default")
 
 

@@ -1,0 +1,10 @@
+"""Recognise an error of Redis, which a project need not have installed."""
+
+from __future__ import annotations
+
+import sys
+
+
+def is_refusal(error: Exception) -> bool:
+    """Return whether the server has answered with an error, as when it is full or read-only."""
+    return isinstance(error, getattr(sys.modules.get("redis.exceptions"), "ResponseError", ()))
