@@ -58,7 +58,7 @@ def check_unnamed_modes(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             policy, own = resolve_policy(protection), protection.policy
             if isinstance(policy, str) or own.mode or expected in (None, policy.mode):
                 continue
-            if expected is not IdempotencyMode.AT_MOST_ONCE or not own.needs_rollback(policy.rollback_on_exception):
+            if expected is not IdempotencyMode.AT_MOST_ONCE or not own.requires_rollback(policy.rollback_on_exception):
                 yield build_message(
                     "W088",
                     f"Its own policy names no mode, so it has {policy.mode.name}, and not that of protect() around it.",

@@ -141,13 +141,13 @@ class IdempotencyPolicy:
         if self.verify is not None and not self.methods:
             # Providers do not sign the method, and each method has its own keys. A copy of a delivery would run again.
             object.__setattr__(self, "methods", frozenset({"POST"}))
-        if self.mode is IdempotencyMode.AT_MOST_ONCE and self.needs_rollback(self.rollback_on_exception):
+        if self.mode is IdempotencyMode.AT_MOST_ONCE and self.requires_rollback(self.rollback_on_exception):
             raise PolicyError(
                 "AT_MOST_ONCE mode cannot roll a view back, which webhook_policy and rollback_on_exception need. "
                 "Choose mode='atomic' for this view."
             )
 
-    def needs_rollback(self, rollback_on_exception: bool | None) -> bool:
+    def requires_rollback(self, rollback_on_exception: bool | None) -> bool:
         """A provider cannot look whether an event took effect, so a delivery that has failed must run again."""
         return bool(rollback_on_exception) or isinstance(self.fingerprint, EventRules)
 
@@ -175,8 +175,10 @@ class IdempotencyPolicy:
         if self.key or self.verify or isinstance(self.fingerprint, EventRules):
             values["require_uuid"] = False  # A provider chooses the ids of its events.
         values.update(self.set_fields())
-        if values["mode"] is IdempotencyMode.AT_MOST_ONCE and self.needs_rollback(values.get("rollback_on_exception")):
-            if not self.needs_rollback(self.rollback_on_exception):
+        if values["mode"] is IdempotencyMode.AT_MOST_ONCE and self.requires_rollback(
+            values.get("rollback_on_exception")
+        ):
+            if not self.requires_rollback(self.rollback_on_exception):
                 raise PolicyError(
                     "AT_MOST_ONCE mode cannot roll a view back, which the setting ROLLBACK_ON_EXCEPTION needs. Set "
                     "rollback_on_exception=False in the policy, or choose mode='atomic'."

@@ -114,8 +114,9 @@ def _is_plain_read(request: HttpRequest, next_dispatch: Any, next_initial: Any) 
 
 def _may_have_key_elsewhere(view: Hooks) -> bool:
     """Return whether a request may need its body kept although it has no key header: for its key, or a signature."""
+    cls: type = type(view)
     names = tuple(actions_of(view).values())
-    return _reads_request(view.idempotency_policy) or _may_class_have_key_elsewhere(type(view), names)
+    return _reads_request(view.idempotency_policy) or _may_class_have_key_elsewhere(cls, names)
 
 
 @lru_cache(maxsize=1024)  # Each GET asks.

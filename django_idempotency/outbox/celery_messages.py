@@ -6,8 +6,10 @@ So routers and receivers of signals run in the request, whose trace, user or ten
 from __future__ import annotations
 
 import time
+from collections import deque
 from datetime import datetime
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from kombu import serialization
 
@@ -28,6 +30,9 @@ A worker drops an old message whose row is gone. With 0 in place of the time, it
 """
 
 _SHORT_QUEUE = 10
+
+_declared: WeakKeyDictionary[Any, deque[Any]] = WeakKeyDictionary()
+"""The latest queues that each producer has declared. kombu knows them too, but to ask takes longer than publishing."""
 
 
 def may_capture_before_commit(task: Any) -> bool:
@@ -83,8 +88,13 @@ def prepare(producer: Any, publication: Publication, timeout: float) -> dict[str
         arguments["expiration"] = max(0.0, arguments["expiration"] - age)
     arguments["routing_key"] = celery.shorten_delay(arguments["exchange"], arguments["routing_key"], age)
 
-    for entity in arguments.pop("declare"):
-        producer.maybe_declare(celery.restore_entity(entity))
+    declared = _declared.setdefault(producer, deque(maxlen=20))
+    for described in arguments.pop("declare"):
+        if described not in declared:
+            entity = celery.restore_entity(described)
+            producer.maybe_declare(entity)
+            if entity.can_cache_declaration:
+                declared.append(described)
     if arguments["mandatory"] and celery.redis_would_drop(producer, arguments["exchange"], arguments["routing_key"]):
         raise Unroutable
     return arguments

@@ -13,6 +13,7 @@ from datetime import timedelta
 from django.db import connections, transaction
 from django.db.models import Count, F, Min, Q, QuerySet, Value
 from django.db.models.expressions import RawSQL
+from msgspec import json
 
 from ..internals.django.querysets import delete_without_signals
 from ..models import StagedTask
@@ -34,18 +35,22 @@ _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
 
 _FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
 
-# The ORM cannot return an expression from an INSERT.
-_ADD = """
-INSERT INTO idempotency_staged_task (id, kind, name, message, record_id, staged_at, due_at, failures, last_error) VALUES
-"""
-_ROW = f"(%s, %s, %s, %s, %s, statement_timestamp(), statement_timestamp() + interval '{_LEFT_TO_SENDER} s', 0, '')"
+# The ORM cannot return an expression from an INSERT. The rows are one argument, because the driver is slow with many.
+_ADD = f"""
+INSERT INTO idempotency_staged_task (id, kind, name, message, record_id, staged_at, due_at, failures, last_error)
+SELECT id, kind, name, decode(message, 'base64'), record_id,
+    statement_timestamp(), statement_timestamp() + interval '{_LEFT_TO_SENDER} s', 0, ''
+FROM json_to_recordset(%s) AS added (id uuid, kind text, name text, message text, record_id uuid)
+RETURNING {PRIMARY}
+"""  # noqa: S608 - no user input
 
 # Nor can it delete and update in one statement.
-_DELETE_AND_CHANGE_KIND = """
-WITH sent AS (DELETE FROM idempotency_staged_task WHERE id = ANY(%s::uuid[]))
-UPDATE idempotency_staged_task SET kind = %s, due_at = statement_timestamp() + make_interval(secs => %s)
+_DELETE = "DELETE FROM idempotency_staged_task WHERE id = ANY(%s::uuid[])"
+_DELETE_AND_CHANGE_KIND = f"""
+WITH sent AS ({_DELETE})
+UPDATE idempotency_staged_task SET kind = %s, due_at = statement_timestamp() + interval '{_LEFT_TO_SWEEPER} s'
 WHERE id = %s AND kind = %s
-"""
+"""  # noqa: S608 - no user input
 
 
 def add(alias: str, rows: Iterable[StagedTask]) -> None:
@@ -66,9 +71,9 @@ def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
     if is_flat(alias):
         _ask_coordinator(alias)
     elif connection.vendor == "postgresql":
-        values = [each for row in rows for each in (row.pk, row.kind, row.name, bytes(row.message), row.record_id)]
+        values = [{name: getattr(row, name) for name in ("id", "kind", "name", "message", "record_id")} for row in rows]
         with connection.cursor() as cursor:
-            cursor.execute(f"{_ADD} {', '.join([_ROW] * len(rows))} RETURNING {PRIMARY}", values)
+            cursor.execute(_ADD, [json.encode(values).decode()])
             primaries[connection] = cursor.fetchone()[0]
         return
     for row in rows:
@@ -125,8 +130,7 @@ def change_kind(alias: str, row: StagedTask, old: str, new: str, *, deleting: Se
     connection = connections[alias]
     if connection.vendor == "postgresql" and not is_flat(alias):
         with connection.cursor() as cursor:
-            ids = "{" + ",".join(each.pk.hex for each in deleting) + "}"  # The driver takes long to adapt a list.
-            cursor.execute(_DELETE_AND_CHANGE_KIND, [ids, new, _LEFT_TO_SWEEPER, row.pk.hex, old])
+            cursor.execute(_DELETE_AND_CHANGE_KIND, [_as_array(deleting), new, row.pk.hex, old])
             return bool(cursor.rowcount)
     delete(alias, deleting)
     return bool(_select(alias, [row]).filter(kind=old).update(kind=new, due_at=_in(_LEFT_TO_SWEEPER)))
@@ -143,6 +147,10 @@ def postpone(alias: str, row: StagedTask, reason: str, *, keeps_place: bool = Fa
 def delete(alias: str, rows: Sequence[StagedTask]) -> None:
     if not rows:
         return
+    if connections[alias].vendor == "postgresql" and not is_flat(alias):  # The ORM takes as long as sending a task.
+        with connections[alias].cursor() as cursor:
+            cursor.execute(_DELETE, [_as_array(rows)])
+        return
     if connections[alias].vendor != "mysql" or len(rows) == 1:
         delete_without_signals(_select(alias, rows))
         return
@@ -151,6 +159,11 @@ def delete(alias: str, rows: Sequence[StagedTask]) -> None:
     with transaction.atomic(using=alias):
         for row in rows:
             delete_without_signals(_select(alias, [row]))
+
+
+def _as_array(rows: Sequence[StagedTask]) -> str:
+    """The driver takes long to adapt a list."""
+    return "{" + ",".join(row.pk.hex for row in rows) + "}"
 
 
 def _select(alias: str, rows: Sequence[StagedTask]) -> QuerySet[StagedTask]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from queue import Empty, LifoQueue, SimpleQueue
-from threading import Event, Thread
+from threading import Thread
 
 from django.db import connections
 
@@ -21,9 +21,9 @@ _LINGER_SECONDS = 0.5
 class _Batch:
     messages: Sequence[Message]
     errors: list[Exception | None] = field(default_factory=list)
-    done: Event = field(default_factory=Event)
-    """Set by the sending thread, when it will add no more to ``errors``."""
-    given_up: Event = field(default_factory=Event)
+    done: SimpleQueue[bool] = field(default_factory=SimpleQueue)
+    """Gets an item from the sending thread, when that will add no more to ``errors``. An ``Event`` is far slower."""
+    is_given_up: bool = False
     """Set by the caller, when its time is over. The sending thread then stops after the current message."""
 
 
@@ -37,7 +37,7 @@ _hanging = per_process(dict[object, _Batch])
 def is_hanging(broker: object) -> bool:
     """Return whether a thread still waits for this broker, although its caller has given up."""
     batch = _hanging().get(broker)
-    return batch is not None and not batch.done.is_set()
+    return batch is not None and batch.done.empty()
 
 
 def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception | None]:
@@ -53,8 +53,10 @@ def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception |
         Thread(target=_serve, args=(inbox,), name="idempotency-outbox", daemon=True).start()
     batch = _Batch(messages)
     inbox.put(batch)
-    if not batch.done.wait(seconds):
-        batch.given_up.set()
+    try:
+        batch.done.get(timeout=seconds)
+    except Empty:
+        batch.is_given_up = True
         _hanging()[messages[0].broker] = batch
     return batch.errors.copy() or [BrokerUnreachable()]
 
@@ -78,9 +80,9 @@ def _serve(inbox: SimpleQueue[_Batch]) -> None:
         for message in batch.messages:
             error = try_to_send(message, producers)
             batch.errors.append(error)
-            if batch.given_up.is_set() or isinstance(error, BrokerUnreachable):
+            if batch.is_given_up or isinstance(error, BrokerUnreachable):
                 break
         if any(batch.errors):
             connections.close_all()  # One of them may be broken.
         _idle().put(inbox)
-        batch.done.set()
+        batch.done.put(True)

@@ -13,11 +13,13 @@ from typing import Any
 from celery import current_app
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules
-from kombu import Exchange, Queue, serialization
+from kombu import serialization
+from kombu.entity import Queue
 from kombu.exceptions import EncodeError, SerializerNotInstalled
 from kombu.utils import json
 
 from ...core.function_signatures import signature_of
+from ...internals.celery import describe_entity, restore_entity
 from ...notices import warn_once
 from .. import celery_brokers
 from ..celery_messages import capture, find_countdown, mark_as_kept, may_capture_before_commit
@@ -71,14 +73,14 @@ def pack_options(task: Any, options: dict[str, Any]) -> Any:
     :raises EncodeError: that serializer cannot.
     """
     if isinstance(queue := options.get("queue"), Queue):
-        options = options | {"queue": queue.as_dict(recurse=True) | {"bindings": list(queue.bindings)}}
+        options = options | {"queue": describe_entity(queue)}
     return serialization.dumps(options, options.get("serializer", task.serializer))  # type: ignore[no-untyped-call]
 
 
 def _unpack_options(task: Any, packed: Any) -> dict[str, Any]:
     options: dict[str, Any] = _decode_arguments(task, *packed)
     if isinstance(queue := options.get("queue"), dict):
-        options["queue"] = Queue(**queue | {"exchange": queue["exchange"] and Exchange(**queue["exchange"])})
+        options["queue"] = restore_entity(queue)
     return options
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from importlib import import_module
 from typing import Any
 from uuid import uuid4
@@ -52,7 +52,7 @@ def send_task(original: Callable[..., Any], app: Any, name: str, *args: Any, **o
         followers = celery_calls.find_followers(name, args[0] if args else options.get("args"), options)
         content = {
             "task_id": str(result.id),
-            "app": [app.main, _name_broker(celery_calls.describe_broker(app))],
+            "app": [app.main, _name_own_broker(celery_calls.describe_broker(app))],
             "module": getattr(task, "__module__", None),
             # After a second delivery, a worker would send the followers again, which may be plain tasks.
             "repeat_until": 0 if followers else _find_last_repeat(task),
@@ -105,7 +105,7 @@ def _must_defer(app: Any, options: dict[str, Any]) -> bool:
     # A sweeper reaches only the broker of the app, because a row has no password.
     producer = options.get("producer") or options.get("publisher")
     chosen = options.get("connection") or (producer and producer.connection)
-    return not chosen or _name_broker(chosen) == _name_broker(celery_calls.describe_broker(app))
+    return not chosen or _name_broker(chosen) == _name_own_broker(celery_calls.describe_broker(app))
 
 
 def _defer(
@@ -211,6 +211,10 @@ def _name_broker(connection: Any) -> list[Any]:
     addresses = [connection.__class__(url).as_uri() for url in connection.alt] or [connection.as_uri()]
     options = connection.transport_options
     return [sorted(addresses), options.get("global_keyprefix") or options.get("queue_name_prefix")]
+
+
+_name_own_broker = lru_cache(maxsize=16)(_name_broker)
+"""An app keeps the connection that describes its broker."""
 
 
 def _find_app(named: list[Any], module: str | None) -> Any:
