@@ -36,8 +36,9 @@ from ..failpoints import hit_failpoint, is_armed
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
-from ..notices import warn_once
+from ..notices import log_once, warn_once
 from ..storage.standbys import require_replicated
+from ..transactions.autocommit import CACHED_SUBTRANSACTIONS
 from ..transactions.blocks import Block
 from ..transactions.ending import require_commit
 from ..transactions.errors import error_class, is_in_broken_transaction
@@ -63,6 +64,11 @@ _DURABLE_BLOCK = (
     "%s cannot use atomic(durable=True): with a key, it runs in a transaction that also records its result. Remove "
     "durable=True, and use transaction.on_commit() for what must follow the commit. If a part must commit by itself, "
     "make it a phase of an operation (mode=PHASED)."
+)
+
+_MANY_WRITES = (
+    "%s has made more than %d writes outside any atomic() block. With a key, each is a subtransaction, and so many "
+    "slow down other sessions of PostgreSQL until the commit. One `with transaction.atomic():` around them avoids this."
 )
 
 _QUERY_AFTER_ERROR = (
@@ -96,7 +102,7 @@ class TransactionalClaim(Claim):
                 db.set_errors(connection, False)
         self.writes = Writes(used)
         if self.block.outermost and not self.transactions.is_request_atomic(self.store.alias):
-            self.guards.imitate_autocommit(self.writes)
+            self.guards.imitate_autocommit(self.writes, self._warn_of_many_writes)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         if self.interruption is not None:
@@ -288,6 +294,10 @@ class TransactionalClaim(Claim):
     def _warn(self, template: str) -> None:
         endpoint = endpoint_of(self.row.scope)
         self.after_end.append(partial(warn_once, endpoint, template, endpoint))
+
+    def _warn_of_many_writes(self) -> None:
+        # No test of the project should fail for this, because all answers stay right.
+        self.after_end.append(partial(log_once, _MANY_WRITES, endpoint_of(self.row.scope), CACHED_SUBTRANSACTIONS))
 
     def _update_health(self) -> None:
         for block in self.transactions.blocks.values():

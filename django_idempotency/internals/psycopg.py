@@ -6,6 +6,7 @@ rows. Where a private name is missing, BEGIN and COMMIT are left to the driver.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -24,6 +25,21 @@ def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:
     if isinstance(sql, bytes):
         return sql.decode(errors="replace")
     return sql if isinstance(sql, str) else str(sql.as_string(connection.connection))
+
+
+def is_plain_cursor(cursor: Any) -> bool:
+    """Return whether a cursor sends its text at once and unchanged, and shows it to nobody.
+
+    Tracers bring a subclass or a proxy. Only ``type()`` tells a proxy from what it wraps.
+    """
+    return type(cursor) is _find_django_cursor() and not cursor.connection.pgconn.pipeline_status
+
+
+@cache
+def _find_django_cursor() -> type:
+    from django.db.backends.postgresql import base  # It needs psycopg, which other databases lack.
+
+    return base.Cursor
 
 
 def awaits_begin(connection: BaseDatabaseWrapper) -> bool:

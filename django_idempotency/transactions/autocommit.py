@@ -1,8 +1,9 @@
 """Let what would be a transaction of its own without a key end like one, inside the transaction of the key.
 
 Outside the view's own ``atomic()`` blocks, that is each write, and each block that Django enters without a savepoint,
-as in ``delete()``, ``add()`` and ``bulk_create()``. Each gets a savepoint, so that it fails alone. PostgreSQL gets that
-savepoint together with a statement of the view. Other databases undo only the failed statement by themselves.
+as in ``delete()``, ``add()`` and ``bulk_create()``. Each gets a savepoint, so that it fails alone. Only PostgreSQL
+needs one for a single write, since other databases undo just the failed statement. No statement is ever held back,
+because ``COPY`` and the driver's own calls pass no execute wrapper, and would overtake it.
 
 A block of the view also takes its ``SET LOCAL`` with it, which could otherwise keep row-level security switched off.
 
@@ -11,7 +12,6 @@ A temporary error, such as a deadlock, still breaks the transaction, because the
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -21,13 +21,24 @@ from django.db.transaction import TransactionManagementError
 
 from ..internals.django import db
 from ..internals.django.db_patches import Patches, observe, stop_observing
-from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, as_text, status_of
+from ..internals.psycopg import IN_ERROR, as_text, is_plain_cursor, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
 from .local_settings import Values, find_changed, read_values, write_values
 from .own_sql import execute_unwrapped
+from .statements import may_write
 from .writes import Writes
 
-_WRITE = re.compile(r"\s*(/\*.*?\*/\s*)*(INSERT|UPDATE|DELETE|MERGE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
+# The names are few, because pg_stat_statements keeps a row for each.
+_OF_BLOCK = "idempotency_block"
+_APART = "idempotency_apart"
+_JOINED = "idempotency_joined"
+"""Sent in one text with its write. PostgreSQL runs no part of a text that has a syntax error.
+
+The rollback must then fail, and not undo an earlier write. So no savepoint of this name outlives its text.
+"""
+
+CACHED_SUBTRANSACTIONS = 64
+"""``PGPROC_MAX_CACHED_SUBXIDS``. If a transaction has more, other sessions must look them up in ``pg_subtrans``."""
 
 Execute = Callable[..., Any]
 
@@ -38,15 +49,15 @@ class LikeAutocommit(db.TransparentWrapper):
     may_have_lost_writes = False
     """Whether a failure may have taken more than itself, as a deadlock does. Django's flag is set by others too."""
 
-    def __init__(self, connection: Any, writes: Writes) -> None:
-        self._connection, self._writes = connection, writes
+    def __init__(self, connection: Any, writes: Writes, on_overflow: Callable[[], None]) -> None:
+        """:param on_overflow: called when the savepoints have become more than PostgreSQL caches."""
+        self._connection, self._writes, self._on_overflow = connection, writes, on_overflow
+        self._savepoints = 0
         self._is_postgresql = connection.vendor == "postgresql"
         self._depth = db.count_blocks(connection)
-        self._savepoint: str | None = None
-        """The savepoint that we have given to the open block."""
-        self._savepoints_named = 0
-        self._unsent: list[str] = []
-        """Statements on savepoints, which go with the next statement."""
+        self._has_given_savepoint = False
+        """Whether the open block has its savepoint from us."""
+        self._hooks_before_block = 0
         self._replaced: Values = {}
         """The settings as they were before a ``SET LOCAL`` in the open block."""
         self._patches = Patches()
@@ -67,15 +78,15 @@ class LikeAutocommit(db.TransparentWrapper):
         connection = self._connection
         is_in_block = db.count_blocks(connection) > self._depth
         savepoint = None
-        if self._is_postgresql and not is_in_block and _WRITE.match(as_text(sql, connection)):
-            savepoint = self._name_savepoint()
+        if self._is_postgresql and not is_in_block:
+            savepoint = self._choose_savepoint(sql, many, context["cursor"].cursor)
         if self._is_postgresql and is_in_block and not many:
             self._note_settings(sql, params)
         had_errors = db.had_errors(connection)
         try:
             return self._execute(execute, sql, params, many, context, savepoint=savepoint)
         except DatabaseFailure as error:
-            if is_in_block and not self._savepoint:
+            if is_in_block and not self._has_given_savepoint:
                 raise  # The view's own block rolls back.
             if _is_lasting(error):
                 self._undo_statement(savepoint, had_errors=had_errors)
@@ -83,51 +94,40 @@ class LikeAutocommit(db.TransparentWrapper):
                 self.may_have_lost_writes = True
             raise
 
+    def _choose_savepoint(self, sql: Any, many: bool, cursor: Any) -> str | None:
+        connection = self._connection
+        if not may_write(as_text(sql, connection)) or status_of(connection) == IN_ERROR:
+            return None
+        is_one_statement = isinstance(sql, str) and ";" not in sql and not many
+        # Joining saves two round trips, but a log or a tracer would show the write as a SAVEPOINT.
+        is_unseen = not connection.queries_logged and db.wrappers_of(connection)[-1] is self and is_plain_cursor(cursor)
+        return _JOINED if is_one_statement and is_unseen and not db.has_other_wrappers(connection) else _APART
+
     def _execute(
         self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any], *, savepoint: str | None
     ) -> Any:
-        unsent, self._unsent = self._unsent, []
-        before = [*unsent, f"SAVEPOINT {savepoint}"] if savepoint else unsent
-        if not before or status_of(self._connection) == IN_ERROR:
+        if savepoint is None:
             return execute(sql, params, many, context)
-        cursor = context["cursor"].cursor
-        if self._may_join() and isinstance(sql, str) and not many and not getattr(cursor, "name", None):
-            after = f"\n; RELEASE SAVEPOINT {savepoint}" if savepoint else ""  # The statement may end in a comment.
-            try:
-                result = execute(f"{'; '.join(before)}; {sql}{after}", params, many, context)
-            except Exception:
-                if status_of(self._connection) == IN_TRANSACTION:  # The driver has refused a value, and sent nothing.
-                    self._unsent = unsent
-                raise
-            for _ in before:
-                cursor.nextset()
+        self._count_savepoint()
+        if savepoint == _JOINED:  # The statement may end in a comment.
+            result = execute(f"SAVEPOINT {savepoint}; {sql}\n; RELEASE SAVEPOINT {savepoint}", params, many, context)
+            context["cursor"].cursor.nextset()
             return result
-        for statement in before:
-            execute_unwrapped(self._connection, statement)
+        execute_unwrapped(self._connection, f"SAVEPOINT {savepoint}")
         result = execute(sql, params, many, context)
-        if savepoint:
-            self._unsent.append(f"RELEASE SAVEPOINT {savepoint}")
+        execute_unwrapped(self._connection, f"RELEASE SAVEPOINT {savepoint}")
         return result
 
-    def _name_savepoint(self) -> str:
-        """PostgreSQL runs no part of a text that has a syntax error, not even the ``RELEASE`` at its start.
-
-        A rollback to a name that was used before would then undo an earlier write. With a new name, it fails.
-        Django drops the on_commit hooks that have the name of a savepoint, so earlier hooks must have another.
-        """
-        if self._is_postgresql:
-            self._savepoints_named += 1
-        return f"idempotency_{self._savepoints_named}_{len(db.hooks_of(self._connection))}"
-
-    def _may_join(self) -> bool:
-        connection = self._connection
-        return db.wrappers_of(connection)[-1] is self and db.supports_multiple_statements(connection)
+    def _count_savepoint(self) -> None:
+        self._savepoints += 1
+        if self._is_postgresql and self._savepoints == CACHED_SUBTRANSACTIONS + 1:
+            self._on_overflow()
 
     def _undo_statement(self, savepoint: str | None, *, had_errors: bool) -> None:
         if savepoint and status_of(self._connection) == IN_ERROR:
             with suppress(DatabaseFailure):  # The transaction stays broken.
                 execute_unwrapped(self._connection, f"ROLLBACK TO SAVEPOINT {savepoint}; RELEASE SAVEPOINT {savepoint}")
-        if self._savepoint or status_of(self._connection) != IN_ERROR:
+        if self._has_given_savepoint or status_of(self._connection) != IN_ERROR:
             db.set_errors(self._connection, had_errors)  # The error of a trigger, for example, is no outage.
         else:
             self.may_have_lost_writes = True
@@ -144,15 +144,22 @@ class LikeAutocommit(db.TransparentWrapper):
     def _enter_block(self) -> None:
         connection = self._connection
         is_outermost = db.count_blocks(connection) == self._depth + 1
-        if is_outermost and db.lacks_savepoint(connection) and not db.cannot_commit(connection):
-            self._savepoint = self._name_savepoint()
-            db.give_savepoint(connection, self._savepoint)
-            self._unsent.append(connection.ops.savepoint_create_sql(self._savepoint))
-            self._writes.note_statement(connection, self._unsent[-1])
+        if not is_outermost or not db.lacks_savepoint(connection) or db.cannot_commit(connection):
+            return
+        statement = connection.ops.savepoint_create_sql(_OF_BLOCK)
+        try:
+            execute_unwrapped(connection, statement)
+        except DatabaseFailure:  # Django has entered the block already, and would never leave it.
+            self.may_have_lost_writes = True
+            return
+        self._count_savepoint()
+        self._has_given_savepoint, self._hooks_before_block = True, len(db.hooks_of(connection))
+        db.give_savepoint(connection, _OF_BLOCK)
+        self._writes.note_statement(connection, statement)
 
     def _roll_back(self, _connection: Any, roll_back: Callable[[str], None], savepoint: str) -> None:
-        if savepoint == self._savepoint and self.may_have_lost_writes:
-            self._savepoint = None
+        if savepoint == _OF_BLOCK and self.may_have_lost_writes:
+            self._has_given_savepoint = False
             raise TransactionManagementError  # Django then marks the whole transaction for rollback.
         try:
             roll_back(savepoint)
@@ -161,14 +168,13 @@ class LikeAutocommit(db.TransparentWrapper):
             raise
 
     def _release(self, connection: Any, release: Callable[[str], None], savepoint: str) -> None:
-        if savepoint != self._savepoint:
+        if savepoint != _OF_BLOCK:
             release(savepoint)
         else:
-            self._savepoint = None
-            if self._unsent[-1:] == [connection.ops.savepoint_create_sql(savepoint)]:
-                self._unsent.pop()  # The block has sent nothing.
-            elif connection.vendor != "mysql":  # There, the next savepoint of that name replaces this one.
-                self._unsent.append(connection.ops.savepoint_commit_sql(savepoint))
+            self._has_given_savepoint = False
+            db.keep_hooks(connection, savepoint, start=self._hooks_before_block)
+            if connection.vendor != "mysql":  # There, the next savepoint of that name replaces this one.
+                execute_unwrapped(connection, connection.ops.savepoint_commit_sql(savepoint))
         if self._replaced and db.count_blocks(connection) == self._depth:
             replaced, self._replaced = self._replaced, {}
             write_values(connection, replaced)

@@ -9,6 +9,7 @@ advisory lock would be released before they commit, and a rollback would undo a 
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -48,9 +49,9 @@ class ConnectionGuards:
         for connection in self._find_connections():
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
 
-    def imitate_autocommit(self, writes: Writes) -> None:
+    def imitate_autocommit(self, writes: Writes, on_overflow: Callable[[], None]) -> None:
         """Call this before the handler, if it would run in autocommit without a key."""
-        self._autocommit = LikeAutocommit(self._connection, writes)
+        self._autocommit = LikeAutocommit(self._connection, writes, on_overflow)
 
     def stop_imitating(self) -> None:
         """Call this before the claim rolls the handler back."""

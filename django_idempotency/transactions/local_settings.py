@@ -1,7 +1,7 @@
 """Notice which of PostgreSQL's settings a project changes by ``SET LOCAL`` or ``set_config(..., true)``.
 
 Such a setting may choose the tenant for row-level security. The server lists no custom settings, so their names are
-read from the statements. A change inside a stored function goes unnoticed.
+read from the statements. A change inside a stored function goes unnoticed, as does a name that a query computes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from .own_sql import ONLY_LOCAL_SETTINGS
 _CHANGE = re.compile(
     r"""
     \b SET \s+ LOCAL \s+ (?P<by_set> [\w."]+ )
-    | \b set_config "? \s* \( \s* '(?P<by_function> [\w.]+ )' .*? , \s* '?(?P<is_local> true | false | t | f )'? \s* \)
+    | \b set_config "? \s* \( \s*
+        (?P<by_function> '[\w.]+' (?: \s* \|\| \s* '[\w.]+' )* ) (?: ::\w+ )? \s* ,  # such as 'app.' || 'tenant'
+        (?: '[^']*' | [^'] )*? , \s*
+        '?(?P<is_local> true | false | t | f )'? (?: ::\w+ )? \s* \)
     """,
     re.IGNORECASE | re.DOTALL | re.VERBOSE,
 )
@@ -38,7 +41,7 @@ def find_changed(connection: Any, sql: Any, params: Any) -> Iterator[str]:
 
     for by_set, by_function, is_local in _CHANGE.findall(ClientCursor(connection.connection).mogrify(text, params)):
         if by_set or is_local[0] in "tT":
-            name = (by_set.replace('"', "") or by_function).lower()
+            name = re.sub(r"[^\w.]", "", by_set or by_function).lower()
             yield _NAMES.get(name, name)
 
 

@@ -85,7 +85,3 @@ class StatementLog:
     def explains(self, tables: Iterable[str]) -> bool:
         """Return whether each of these tables has had an incidental write, or is for bookkeeping."""
         return all(map(statements.is_bookkeeping, set(tables) - self.changes.incidental_tables))
-
-    def may_write(self, sql: object) -> bool:
-        """Return whether ``sql`` would have written on this connection, had it succeeded."""
-        return bool(statements.find_all_tables(as_text(sql, self.connection)))

@@ -108,6 +108,16 @@ def names_table(sql: str, table: str) -> bool:
     return bool(re.search(rf"(?<!\w){re.escape(table)}(?!\w)", sql))
 
 
+def may_write(sql: str) -> bool:
+    # The first test spares the ORM's writes the parsing, and keeps those of bulk_create() out of the cache.
+    return sql.startswith(("INSERT ", "UPDATE ", "DELETE ")) or _has_tables(sql)
+
+
+@lru_cache(maxsize=256)
+def _has_tables(sql: str) -> bool:
+    return bool(find_all_tables(sql))
+
+
 def find_all_tables(sql: str) -> set[str]:
     """Return the tables that any of the statements in this text may write to."""
     statements = split(_remove_literals(sql))

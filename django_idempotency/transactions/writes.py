@@ -23,8 +23,10 @@ from django.dispatch import receiver
 
 from ..core.contexts import contextmanager
 from ..internals.django import db
+from ..internals.psycopg import as_text
 from .on_commit import has_new_hooks
 from .state import is_begun, is_busy
+from .statements import may_write
 
 if TYPE_CHECKING:
     from .statement_logs import StatementLog
@@ -220,7 +222,7 @@ class Writes(db.TransparentWrapper):
         self._read()
         if any(self._log_of(connection).has_seen_write for connection in self._transactions):
             return True
-        return any(self._log_of(connection).may_write(sql) for connection, sql in self._failed)
+        return any(may_write(as_text(sql, connection)) for connection, sql in self._failed)
 
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]

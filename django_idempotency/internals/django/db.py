@@ -200,3 +200,9 @@ def lacks_savepoint(connection: Any) -> bool:
 def give_savepoint(connection: Any, savepoint: str) -> None:
     """Let the innermost block release this savepoint when it exits, or roll back to it."""
     connection.savepoint_ids[-1] = savepoint
+
+
+def keep_hooks(connection: BaseDatabaseWrapper, savepoint: str, *, start: int) -> None:
+    """Keep the ``on_commit`` hooks from ``start`` on when a later savepoint of the same name is rolled back."""
+    for savepoints, *_ in hooks_of(connection)[start:]:
+        savepoints.discard(savepoint)

@@ -9,6 +9,8 @@ from django.contrib.auth.models import Group, Permission
 from django.db import DatabaseError, IntegrityError, connection, connections, transaction
 from django.db.models.signals import m2m_changed, post_delete
 
+from example_project.payments.models import Transfer
+
 from .site import Handling, assert_replays, effect, rows
 from .ways import Reply, viewset
 
@@ -59,6 +61,7 @@ FAILING = {
     "value": lambda: Group(pk="no number", name="new").save(),
     "bulk_create": lambda: Group.objects.bulk_create([Group(name="new"), Group(name="used")], batch_size=1),
     "raw": lambda: run("/* import */ INSERT INTO auth_group (name) VALUES ('used') -- a comment"),
+    "after a comment": lambda: run("-- import\nINSERT INTO auth_group (name) VALUES ('used')"),
     "executemany": insert_many,
     "missing table": lambda: run("DELETE FROM no_such_table"),
     "value that the driver refuses": lambda: Group.objects.create(name="\ud800"),
@@ -97,8 +100,10 @@ def test_a_write_that_fails_leaves_the_others(site, case, mode, status, has_wrap
 
 @pytest.mark.wide
 @on_postgresql
-@pytest.mark.parametrize("block", [nullcontext, lambda: transaction.atomic(savepoint=False)])
-def test_a_syntax_error_never_undoes_an_earlier_write_in_silence(site, mode, block):
+@pytest.mark.parametrize(
+    ("block", "outcome"), [(nullcontext, (500, 0)), (lambda: transaction.atomic(savepoint=False), (201, 1))]
+)
+def test_a_syntax_error_never_undoes_an_earlier_write_in_silence(site, mode, block, outcome):
     def handle(call):
         with block(), connection.cursor() as cursor:
             cursor.executemany("INSERT INTO auth_group (name) VALUES (%s)", [["earlier"]])
@@ -107,7 +112,20 @@ def test_a_syntax_error_never_undoes_an_earlier_write_in_silence(site, mode, blo
         return Reply(201)
 
     site.add(viewset(handle, {"mode": mode}))
-    assert (site.send().status_code, Group.objects.count()) == (500, 0)
+    assert (site.send().status_code, Group.objects.count()) == outcome
+
+
+def test_a_block_that_fails_leaves_the_hooks_of_earlier_blocks(site, mode):
+    def handle(call):
+        with transaction.atomic(savepoint=False):
+            transaction.on_commit(lambda: effect("hook"))
+        with suppress(KeyError), transaction.atomic(savepoint=False):
+            refuse()
+        return Reply(201)
+
+    site.add(viewset(handle, {"mode": mode}))
+    assert site.send().status_code == 201
+    assert [each.memo for each in Transfer.objects.all()] == ["hook"]
 
 
 @pytest.mark.wide
@@ -155,7 +173,7 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
     def read():
         return [
             run("SELECT current_setting(%s, true)", [name])
-            for name in ("app.bypass", "app.person", "work_mem", "app.kept")
+            for name in ("app.bypass", "app.person", "work_mem", "app.kept", "app.role")
         ]
 
     def handle(call):
@@ -165,6 +183,7 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
             with transaction.atomic():
                 run("SET LOCAL app.bypass = 'on'")
             run("SELECT set_config(%s, %s, %s), set_config('app.kept', 'yes', false)", ["app.person", "root", True])
+            run("SELECT set_config('app.' || %s, %s, true)", ["role", "admin"])
             run("set local work_mem = '77MB'")
             inside = read()
         return Reply(201, [inside, read(), before[2]])
@@ -172,7 +191,7 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
     site.add(viewset(handle, {"mode": mode}))
     inside, after, work_mem = site.send().json()
     run("RESET app.person; RESET app.kept")
-    assert (inside, after) == (["on", "root", "77MB", "yes"], ["", "ann", work_mem, "yes"])
+    assert (inside, after) == (["on", "root", "77MB", "yes", "admin"], ["", "ann", work_mem, "yes", ""])
 
 
 @pytest.mark.wide
