@@ -66,6 +66,8 @@ _DURABLE_BLOCK = (
     "make it a phase of an operation (mode=PHASED)."
 )
 
+_LOST_REPORT = "%s has failed. The rollback has also undone what the exception handler saved about this error."
+
 _MANY_WRITES = (
     "%s has made more than %d writes outside any atomic() block. With a key, each is a subtransaction, and so many "
     "slow down other sessions of PostgreSQL until the commit. One `with transaction.atomic():` around them avoids this."
@@ -317,6 +319,8 @@ class TransactionalClaim(Claim):
     def _release(self, result: HandlerResult, action: Action) -> None:
         self.close_generators(None)
         if action is Action.RELEASE:
+            if result.status >= 500 and result.exception is not None and self.writes.follow_handler():
+                self.after_end.append(partial(logger.error, _LOST_REPORT, self.row.id, exc_info=result.exception))
             self._abandon(None)
             return
         hit_failpoint("before_release")

@@ -220,7 +220,7 @@ class KeyLocked(IdempotencyError):
     )
 
 
-_OTHER_REQUEST = "The first request with this key had other content, or went to another host."
+_OTHER_REQUEST = "The first request with this key had other content, went to another host, or had another API key."
 
 
 class KeyReused(IdempotencyError):
@@ -230,7 +230,10 @@ class KeyReused(IdempotencyError):
     outcome = RequestOutcome.MISMATCH
     slug = "key-reused"
     title = "This idempotency key was used for a different request"
-    detail = f"{_OTHER_REQUEST} A retry must keep its key, content and host. Send a new key only for a new request."
+    detail = (
+        f"{_OTHER_REQUEST} It may have taken effect, so find out its outcome before you send a new key. A retry must "
+        "keep its key, content, host and API key."
+    )
 
     is_unfinished = False
     """Whether the first request may still take effect. A new key could then repeat that effect."""

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from enum import Enum
+from hashlib import sha256
 
 ENDPOINT_LENGTH = 255
 """Longer names of endpoints are cut off."""
+
+MARK = "project:"
+"""Begins the outcome of a row that counts nothing, and tells which project serves the endpoint."""
 
 
 class RequestOutcome(str, Enum):
@@ -97,3 +101,8 @@ def outcome_of(error: BaseException) -> RequestOutcome | None:
     """Return the outcome of a request that ended in ``error``. None for an error of the project."""
     declared = vars(type(error)).get("outcome")  # Not inherited: only a class that declares it counts.
     return declared if isinstance(declared, RequestOutcome) else None
+
+
+def mark_of(root_urlconf: object) -> str | None:
+    """Return the mark of a project, which fits the column of an outcome. Only a dotted path is equal in all workers."""
+    return MARK + sha256(root_urlconf.encode()).hexdigest()[:16] if isinstance(root_urlconf, str) else None

@@ -36,7 +36,7 @@ def is_plain_cursor(cursor: Any) -> bool:
 
 
 @cache
-def _find_django_cursor() -> type:
+def _find_django_cursor() -> Any:
     from django.db.backends.postgresql import base  # It needs psycopg, which other databases lack.
 
     return base.Cursor

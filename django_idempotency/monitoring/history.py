@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from django.conf import settings
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Expression, F, Max, Min, Q, QuerySet, Sum, Value
@@ -20,7 +21,7 @@ from django.db.models.functions import Left, StrIndex, Substr
 
 from ..conf import current
 from ..core.contexts import contextmanager
-from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
+from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome, mark_of
 from ..internals.django.db import supports_multiple_statements
 from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
@@ -65,7 +66,7 @@ def add_counts(connection: BaseDatabaseWrapper, counts: Mapping[Line, int]) -> N
     # Sorted: two processes that lock the same rows in different orders would end in a deadlock.
     rows = [
         (_adapted(connection, minute), endpoint, outcome, n)
-        for (minute, endpoint, outcome), n in sorted(counts.items())
+        for (minute, endpoint, outcome), n in sorted({**counts, **_list_marks(counts)}.items())
     ]
     if connection.vendor == "postgresql":
         arguments: tuple[Any, ...] = tuple(list(column) for column in zip(*rows, strict=True))
@@ -75,6 +76,13 @@ def add_counts(connection: BaseDatabaseWrapper, counts: Mapping[Line, int]) -> N
         # Behind a pooler, a statement that waits for a locked table keeps a connection from the requests.
         limit = "SET LOCAL lock_timeout = '1s'; " if supports_multiple_statements(connection) else ""
         cursor.execute(limit + DIALECTS[connection.vendor].add_counts, arguments)
+
+
+def _list_marks(counts: Mapping[Line, int]) -> dict[Line, int]:
+    """Mark the endpoints once in each hour, so that another project on this database takes none for a renamed view."""
+    mark = mark_of(getattr(settings, "ROOT_URLCONF", None))
+    new = [(minute, endpoint) for minute, endpoint, outcome in counts if outcome == RequestOutcome.NEW.value]
+    return {(minute - minute % 60, endpoint, mark): 0 for minute, endpoint in new} if mark else {}
 
 
 def _adapted(connection: BaseDatabaseWrapper, minute: int) -> Any:
@@ -93,7 +101,7 @@ def totals(*, since: timedelta) -> dict[str, dict[str, int]]:
         return {}  # The role may have no right to read the table.
     found: defaultdict[str, dict[str, int]] = defaultdict(dict)
     first = as_stored(datetime.now(timezone.utc) - since, current().DATABASES[0])
-    rows = _counts().filter(minute__gt=first).exclude(outcome=RequestOutcome.SWEEP.value)
+    rows = _counts().filter(minute__gt=first, n__gt=0).exclude(outcome=RequestOutcome.SWEEP.value)
     for endpoint, outcome, n in (
         rows.values_list("endpoint", "outcome").annotate(Sum("n")).order_by("endpoint", "outcome")
     ):

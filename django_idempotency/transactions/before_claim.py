@@ -7,7 +7,7 @@ view, and because PostgreSQL does not tell which custom settings a transaction h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from enum import Flag, auto
 from typing import Any
 
@@ -16,6 +16,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.dispatch import receiver
 
+from ..core.contexts import contextmanager
 from ..core.policy import SAFE_METHODS
 from ..internals.django import db
 from .state import is_begun
@@ -69,6 +70,18 @@ def find_work(connection: Any) -> Work:
     # At a stricter level, a read takes a snapshot that guards the view's writes. psycopg calls this level 2.
     level = connection.settings_dict["OPTIONS"].get("isolation_level", 2)
     return watcher.work | (hooks if level == 2 or str(level).lower() == "read committed" else Work.OTHER)
+
+
+@contextmanager
+def as_plain_read(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Do not count the savepoint and the timeout around a query of this package, which it rolls back itself."""
+    watcher = _find_watcher(connection) if db.find_blocks(connection) else None
+    work = find_work(connection) if watcher else Work.READS
+    try:
+        yield
+    finally:
+        if watcher:
+            watcher.block, watcher.work = db.find_blocks(connection)[0], work
 
 
 def _find_watcher(connection: BaseDatabaseWrapper) -> _Watcher | None:

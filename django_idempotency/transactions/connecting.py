@@ -10,7 +10,7 @@ import os
 import threading
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from copy import copy
 from typing import TypeVar
 
@@ -130,18 +130,6 @@ def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[],
     return act()
 
 
-@contextmanager
-def replaced_connection(alias: str) -> Iterator[None]:
-    """Send the queries of this block to a new connection, and leave the present one and its transaction alone."""
-    present = connections[alias]
-    with own_connection(alias) as new:
-        connections[alias] = new
-        try:
-            yield
-        finally:
-            connections[alias] = present
-
-
 # A host that has vanished would hold up all leases of the process: for two minutes while it connects, and for two hours
 # in the middle of a statement. A slow statement is not ended, because its host answers the keepalives.
 _NETWORK_TIMEOUTS = {
@@ -165,6 +153,20 @@ def own_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
         yield connection
     finally:
         connection.close()
+
+
+@contextmanager
+def replaced_connection(
+    alias: str, connect: Callable[[str], AbstractContextManager[BaseDatabaseWrapper]] = own_connection
+) -> Iterator[None]:
+    """Send the queries of this block to a new connection, and leave the present one and its transaction alone."""
+    present = connections[alias]
+    with connect(alias) as new:
+        connections[alias] = new
+        try:
+            yield
+        finally:
+            connections[alias] = present
 
 
 PATIENCE = 1.0

@@ -1,22 +1,24 @@
 """Find the record of a retry whose view has been renamed or moved since its first attempt.
 
 It searches under names that have recent counts or an unfinished record, but no view in this code. Usually none exist.
+It skips the names that only projects with another ``ROOT_URLCONF`` have counted.
 A record under such a name is this request's if caller, key and fingerprint, which has method and path, are the same.
 """
 
 from __future__ import annotations
 
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import reduce
-from threading import Event, Thread
+from threading import Thread
 from time import monotonic
 from typing import Any
 from urllib.parse import unquote
 
+from django.conf import settings
 from django.db import connections
-from django.db.models import QuerySet, Value, functions
+from django.db.models import Q, QuerySet, Value, functions
 from django.utils import timezone
 
 from ...claims.claiming import database_for
@@ -27,62 +29,94 @@ from ...core.errors import StoreUnavailable
 from ...core.keys import record_id
 from ...core.policy import ResolvedPolicy
 from ...core.processes import per_process
+from ...core.request_outcomes import MARK, mark_of
 from ...core.scope import endpoint_of, is_of_function
 from ...internals.django.querysets import read_uncached
 from ...internals.django.testing import within_test_environment
 from ...models import IdempotencyKey, OutcomeCount
 from ...notices import log_once
 from ...storage.encryption import CannotDecrypt
-from ...transactions.connecting import background_connection, background_round
+from ...transactions.before_claim import as_plain_read
+from ...transactions.connecting import background_connection, background_round, replaced_connection
 from ...transactions.own_sql import time_limit
 from ..layers import dotted_path, own_attribute
 
 SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
-FIRST_WAIT = 5.0  # The first requests of a process wait for the names, but not for a database that hangs.
 
 
 class _Names:
-    """The names of endpoints on one database. A thread reads them, so that no failure of that can harm a request."""
+    """The names of endpoints on one database. The first request reads them, and later a thread does."""
 
     def __init__(self, alias: str) -> None:
-        self._alias, self._has_looked = alias, Event()
-        self._next_look, self._wait_until = 0.0, monotonic() + FIRST_WAIT
-        self._missing: set[str] = set()
-        self._served: set[str] = set()  # No URLconf shows a name that get_idempotency_policy() chooses.
+        self._alias = alias
+        self._next_look = 0.0
+        self._missing: set[str] | None = None
+        self.served: set[str] = set()  # No URLconf shows a name that get_idempotency_policy() chooses.
 
-    def list_vanished(self, served: str) -> set[str]:
-        self._served.add(served)
-        if monotonic() >= self._next_look:
+    def list_vanished(self) -> set[str]:
+        if self._missing is None:
+            self._look_in_request()
+        elif monotonic() >= self._next_look and not _is_in_memory(self._alias):
             self._next_look = monotonic() + SECONDS_BETWEEN_LOOKS
             with suppress(RuntimeError):  # The process may have no thread left.
-                Thread(target=self._look, name="idempotency-names", daemon=True).start()
-        self._has_looked.wait(max(0.0, self._wait_until - monotonic()))
-        return self._missing - self._served
+                Thread(target=self._look_in_background, name="idempotency-names", daemon=True).start()
+        return (self._missing or set()) - self.served
+
+    def _look_in_request(self) -> None:
+        """Behind a pooler, a thread could wait for the very connection that this request holds."""
+        try:
+            self._look()
+        except Exception:  # noqa: BLE001 - The search for views touches the project's modules.
+            log_once("The views cannot be listed, so a renamed view may go unnoticed.")
+            self._missing = set()
+
+    def _look_in_background(self) -> None:
+        with background_round():
+            self._look()
 
     def _look(self) -> None:
-        with background_round():
-            # A killed worker loses its last counts, and an unfinished record can outlive all of them.
-            endpoint = functions.Substr("scope", functions.StrIndex("scope", Value(" ")) + 1)
-            unfinished = IdempotencyKey.objects.using(self._alias).filter(state="in_flight").values_list(endpoint)
-            since = timezone.now() - current().MAX_RETENTION
-            counts = OutcomeCount.objects.using(current().DATABASES[0]).filter(outcome="new", minute__gt=since)
-            names: set[str] = set()
-            for query in (unfinished, counts.values_list("endpoint")) if current().COUNTS else (unfinished,):
-                try:
-                    names |= _read_names(query)
-                except Exception:  # noqa: BLE001 - the other query may still work
-                    log_once("%s cannot be read, so a renamed view may go unnoticed.", query.model.__name__)
-                    names |= self._missing
-            self._missing = _without_routed(set(filter(_lacks_view, names - self._served)))
-        self._has_looked.set()
+        # A killed worker loses its last counts, and an unfinished record can outlive all of them.
+        endpoint = functions.Substr("scope", functions.StrIndex("scope", Value(" ")) + 1)
+        unfinished = IdempotencyKey.objects.using(self._alias).filter(state="in_flight")
+        counts = OutcomeCount.objects.using(current().DATABASES[0]).filter(
+            Q(outcome="new") | Q(outcome__startswith=MARK), minute__gt=timezone.now() - current().MAX_RETENTION
+        )
+        found = [_read(unfinished.values_list(endpoint, Value("new")))]
+        if current().COUNTS:
+            found.append(_read(counts.values_list("endpoint", "outcome")))
+        rows = [row for each in found for row in each or ()]
+        names = {name for name, _ in rows} - _find_foreign(rows)
+        if None in found:
+            names |= self._missing or set()
+        else:
+            self._next_look = monotonic() + SECONDS_BETWEEN_LOOKS
+        self._missing = _without_routed(set(filter(_lacks_view, names - self.served)))
 
 
-def _read_names(query: QuerySet[Any, Any]) -> set[str]:
-    """Use no connection of the project's pool, because the requests that wait for the names may hold them all."""
-    with background_connection(query.db) as connection:
-        connections[query.db] = connection  # for this thread alone
-        with time_limit(query.db):
-            return {name for (name,) in read_uncached(query.distinct())}
+def _read(query: QuerySet[Any, Any]) -> list[tuple[str, str]] | None:
+    """Return None after a failure, which leaves the transaction of the request intact."""
+    is_connected = connections[query.db].connection is not None
+    # A connection of the project's pool may be long in coming, since requests can hold them all.
+    connected = nullcontext() if is_connected else replaced_connection(query.db, background_connection)
+    try:
+        with connected, as_plain_read(connections[query.db]), time_limit(query.db):
+            return read_uncached(query.distinct())
+    except Exception:  # noqa: BLE001 - the request and the other query may still work
+        log_once("%s cannot be read, so a renamed view may go unnoticed.", query.model.__name__)
+        return None
+
+
+def _find_foreign(rows: list[tuple[str, str]]) -> set[str]:
+    """Return the names that have a mark, but none of this project. Formats up to 9 have no marks."""
+    own_mark = mark_of(getattr(settings, "ROOT_URLCONF", None))
+    marked = {name for name, outcome in rows if outcome.startswith(MARK)}
+    return marked - {name for name, outcome in rows if outcome == own_mark}
+
+
+def _is_in_memory(alias: str) -> bool:
+    """Such a database has no other worker, and another connection to it would find no tables."""
+    connection: Any = connections[alias]
+    return connection.vendor == "sqlite" and bool(connection.is_in_memory_db())
 
 
 _names_by_alias = per_process(dict[str, _Names])
@@ -94,8 +128,11 @@ def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedReque
         return keyed
     alias, known, endpoint = database_for(policy, keyed.scope), _names_by_alias(), endpoint_of(keyed.scope)
     names = known.get(alias) or known.setdefault(alias, _Names(alias))
+    names.served.add(endpoint)
+    if policy.endpoint is not None:  # It may be chosen for each request, so its siblings look like former names.
+        return keyed
     principal, method = keyed.scope.removesuffix(endpoint), endpoint[endpoint.rindex(":") :]
-    former = [principal + each for each in names.list_vanished(endpoint) if each.endswith(method)]
+    former = [principal + each for each in names.list_vanished() if each.endswith(method)]
     if not former:
         return keyed
     from ...storage.dialects import Now

@@ -41,9 +41,20 @@ def as_blocks_of_test_case(blocks: list[Any]) -> Iterator[None]:
             block._from_testcase = False
 
 
-def is_capturing_queries() -> bool:
+def find_capturing_connections() -> list[Any]:
     """Queries are captured inside ``assertNumQueries`` and its relatives."""
-    return any(connection.force_debug_cursor for connection in connections.all(initialized_only=True))
+    return [connection for connection in connections.all(initialized_only=True) if connection.force_debug_cursor]
+
+
+@contextmanager
+def without_capturing(capturing: list[Any]) -> Iterator[None]:
+    for connection in capturing:
+        connection.force_debug_cursor = False
+    try:
+        yield
+    finally:
+        for connection in capturing:
+            connection.force_debug_cursor = True
 
 
 def copy_request(request: dict[str, Any]) -> dict[str, Any]:

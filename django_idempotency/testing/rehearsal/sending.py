@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from copy import copy, deepcopy
@@ -22,8 +23,9 @@ from ...internals.django.testing import (
     atomic_of_test_case,
     copy_request,
     find_blocks_of_test,
-    is_capturing_queries,
+    find_capturing_connections,
     within_test_environment,
+    without_capturing,
 )
 from ..clients import add_key_to_environ, add_key_to_scope
 from ..sending import RetrySafetyClient
@@ -52,29 +54,37 @@ def _rehearse(client: test.Client, **environ: Any) -> Any:
         if isinstance(client, RetrySafetyClient) and within_test_environment():  # It sends its own retries.
             note_reached(first.find_match(), first.method)
         return first.response
+    capturing = find_capturing_connections()
     send_again = None
-    if not is_capturing_queries():
+    if _may_add_queries(capturing):
         given = {**client.defaults, **environ}
         environ = add_key_to_environ(given)
         first.has_added_key = environ != given
         send_again = partial(_send, _copy_client(client), **copy_request(environ))
-    with observe(first), as_blocks_of_test_case(find_blocks_of_test()):
-        first.response = _send(client, **environ)
-    return _finish(first, send_again)
+    with without_capturing(capturing if send_again else []):
+        with observe(first), as_blocks_of_test_case(find_blocks_of_test()):
+            first.response = _send(client, **environ)
+        return _finish(first, send_again)
 
 
 async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
     first = Attempt(scope.get("method", "GET"))
     if not _is_rehearsed(client, first.method):
         return await _send_async(client, **scope)
+    capturing = await sync_to_async(find_capturing_connections)()
     send_again = None
-    if not await sync_to_async(is_capturing_queries)():
+    if _may_add_queries(capturing):
         given, scope = scope, add_key_to_scope(scope)
         first.has_added_key = scope != given
         send_again = partial(async_to_sync(_send_async), _copy_client(client), **copy_request(scope))
-    with observe(first), as_blocks_of_test_case(await sync_to_async(find_blocks_of_test)()):
-        first.response = await _send_async(client, **scope)
-    return await sync_to_async(_finish)(first, send_again)
+    with without_capturing(capturing if send_again else []):
+        with observe(first), as_blocks_of_test_case(await sync_to_async(find_blocks_of_test)()):
+            first.response = await _send_async(client, **scope)
+        return await sync_to_async(_finish)(first, send_again)
+
+
+def _may_add_queries(capturing: list[Any]) -> bool:
+    return not capturing or os.environ.get("IDEMPOTENCY_REHEARSE", "").lower() == "all"
 
 
 def _is_rehearsed(client: object, method: str) -> bool:
@@ -104,7 +114,7 @@ def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
 
 def _try_again(first: Attempt, send_again: Callable[[], Any] | None) -> tuple[Result, str]:
     if send_again is None:
-        return Result.NOT_TRIED, "its test counts or logs queries, and a key would add some"
+        return Result.NOT_TRIED, "its test counts or logs queries; IDEMPOTENCY_REHEARSE=all tries it uncounted"
     decided = judge_first(first)
     if decided is not None:
         return decided

@@ -299,10 +299,12 @@ REFUSED_WHEN_MADE = {
     },
     "has IdempotencyMixin: set its idempotency_policy": {
         "mark on a protected view": lambda: idempotent(view_class(IdempotencyMixin, APIView, post=handler()).as_view()),
+    },
+    "is protected already": {
         "mark twice on api_view": lambda: idempotent(idempotent(api_view(["POST"])(lambda request: acts()))),
     },
     "goes directly above @api_view": {
-        "mark far above api_view": lambda: idempotent(login_required(api_view(["POST"])(lambda request: acts()))),
+        "mark far above api_view": lambda: idempotent(by_partial(api_view(["POST"])(lambda request: acts()))),
     },
     "has no field": {
         "a field that does not exist": lambda: idempotent(max_wiat=1),

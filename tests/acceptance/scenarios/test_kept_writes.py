@@ -236,6 +236,16 @@ class TestRaisedRefusals:
         assert [site.send(key).status_code for key in (None, "key", "key")] == [400] * 3
         assert rows() == 2
 
+    @pytest.mark.parametrize("saves", [True, False])
+    def test_the_traceback_is_logged_if_the_rollback_takes_its_row(self, site, settings, caplog, mode, saves):
+        def answer(exc, context):
+            return Response({"report": effect(repr(exc)).pk if saves else None}, status=500)
+
+        rest_settings(settings, EXCEPTION_HANDLER=answer)
+        site.add(viewset(Handling(raises(ZeroDivisionError)), {"mode": mode}))
+        assert (site.send().status_code, rows()) == (500, 0)
+        assert [each.exc_info[0] for each in caplog.records if each.exc_info] == [ZeroDivisionError] * saves
+
     def test_an_exception_handler_that_makes_up_for_a_crash_keeps_its_write(self, site, settings, mode):
         rest_settings(settings, EXCEPTION_HANDLER=lambda exc, context: Response(str(effect().pk), status=201))
         site.add(viewset(Handling(lambda call: Group.objects.get()), {"mode": mode}))

@@ -86,6 +86,14 @@ def test_a_test_key_and_a_live_key_differ_unless_the_scope_says_otherwise(site, 
     assert (site.send(headers={"Api-Key": "1"}).status_code, rows()) == (status, 1)
 
 
+def test_the_refusal_of_another_token_names_it_and_invites_no_new_key(site):
+    site.add(viewset(Handling(answers()), {}, authentication_classes=[ByApiKey]))
+    site.send(headers={"Api-Key": "0"})
+    detail = site.send(headers={"Api-Key": "1"}).json()["detail"]
+    assert "another API key" in detail
+    assert "find out its outcome before you send a new key" in detail
+
+
 class ByHeader(BaseAuthentication):
     def authenticate(self, request):
         return User.objects.get(username="ann"), None

@@ -76,13 +76,9 @@ class TestTransactionsByHand:
 
         site.add(viewset(Handling(handle, answers()), {"mode": mode}))
         response = site.send()
-        # In LEASED mode the claim was committed before; what the view wrote afterwards is sealed with it.
-        if mode.name == "ATOMIC":
-            assert response.status_code >= 400
-            assert (rows(), records()) == (0, 0)
-            assert site.send().status_code == 201
-        else:
-            assert (response.status_code, rows(), records("sealed")) == (201, 1, 1)
+        assert response.status_code >= 400
+        assert (rows(), records()) == (0, 0)
+        assert site.send().status_code == 201
 
     @postgres_only
     def test_a_raw_commit_and_a_success(self, site, mode):

@@ -129,4 +129,4 @@ def test_a_retry_at_another_host_is_told_of_the_host_and_to_keep_its_key(setting
     refused = send(RIGHT, Host="fallback.test")
     assert refused.status_code == 422
     assert "another host" in refused.json()["detail"]
-    assert "a new key only for a new request" in refused.json()["detail"]
+    assert "must keep its key" in refused.json()["detail"]

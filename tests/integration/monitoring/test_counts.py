@@ -11,6 +11,7 @@ from django.db import OperationalError, connections
 from django.db.models.signals import post_delete
 from django.test.utils import CaptureQueriesContext
 
+from django_idempotency.core.request_outcomes import MARK
 from django_idempotency.models import OutcomeCount
 from django_idempotency.monitoring import counting, history
 from django_idempotency.monitoring.counting import Tally
@@ -31,7 +32,7 @@ def alias(keys, settings):
 
 
 def lines(alias):
-    rows = OutcomeCount.objects.using(alias).order_by("minute", "endpoint", "outcome")
+    rows = OutcomeCount.objects.using(alias).exclude(outcome__startswith=MARK).order_by("minute", "endpoint", "outcome")
     return [(row.minute, row.endpoint, row.outcome, row.n) for row in rows]
 
 
@@ -86,7 +87,7 @@ def test_a_storm_is_one_statement(alias):
 @on_both_stores
 def test_the_most_lines_that_a_process_keeps_fit_into_a_statement(alias):
     history.add_counts(connections[alias], {(MINUTE, f"endpoint {n}", "new"): 1 for n in range(counting.MOST_LINES)})
-    assert OutcomeCount.objects.using(alias).count() == counting.MOST_LINES
+    assert len(lines(alias)) == counting.MOST_LINES
 
 
 @pytest.mark.full

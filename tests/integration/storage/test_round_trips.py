@@ -159,7 +159,7 @@ def test_a_fresh_request_in_leased_mode_claims_in_a_transaction_of_its_own(send)
 
 @pytest.mark.wide
 @pytest.mark.parametrize("mode", TRANSACTIONAL)
-def test_a_write_that_may_fail_alone_takes_no_further_round_trip(send, mode, subtests):
+def test_a_plain_write_takes_no_further_round_trip_and_a_block_two(send, mode, subtests):
     permission = Permission.objects.first()
     writes = {
         "create": lambda group: Group.objects.create(name=str(uuid4())),
@@ -180,7 +180,7 @@ def test_a_write_that_may_fail_alone_takes_no_further_round_trip(send, mode, sub
                 write(groups.pop())
             statements = [each for each in wire.round_trips if each not in (["BEGIN"], ["COMMIT"])]
             _claim, *of_view, seal = send(view)
-            assert (len(of_view), seal) == (len(statements), SEAL_AND_COMMIT)
+            assert (len(of_view), seal) == (len(statements) + (0 if name == "create" else 2), SEAL_AND_COMMIT)
             assert of_view[0][0] == "SAVEPOINT"
 
 

@@ -27,7 +27,7 @@ EXPECTED = {
     "Orders:pin:POST": "replayed",
     "Orders:rolled_back:POST": "not tried: no request succeeded",
     "echo:POST": "replayed",
-    "Orders:counted:POST": "not tried: its test counts or logs queries, and a key would add some",
+    "Orders:counted:POST": "not tried: its test counts or logs queries; IDEMPOTENCY_REHEARSE=all tries it uncounted",
     "Orders:invalid:POST": "not tried: no request succeeded",
     "form:POST": "not tried: it does not read its key from the Idempotency-Key header",
     "Orders:destroy:DELETE": "replayed",
@@ -90,6 +90,12 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
     assert "Endpoints: 7 replayed, 9 not tried, 2 ran twice, " in listing
     assert "Orders:durable:POST\n    warned: " in listing
+
+
+def test_the_list_names_a_way_to_try_requests_whose_queries_are_capped(run):
+    capped = ["-m", "django", "test", "rehearsed.capped"]
+    (switch,) = re.findall(r"not tried: .*IDEMPOTENCY_REHEARSE=(\w+)", run(*capped))
+    assert "Orders:create:POST\n    replayed" in run(*capped, switch=switch)
 
 
 def read_unreached(listing):

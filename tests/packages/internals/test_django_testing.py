@@ -2,7 +2,11 @@ import pytest
 from django.test import AsyncRequestFactory, RequestFactory
 from django.test.utils import setup_test_environment, teardown_test_environment
 
-from django_idempotency.internals.django.testing import copy_request, is_capturing_queries, within_test_environment
+from django_idempotency.internals.django.testing import (
+    copy_request,
+    find_capturing_connections,
+    within_test_environment,
+)
 
 
 def test_the_test_environment_is_recognised_until_it_is_torn_down():
@@ -16,8 +20,8 @@ def test_the_test_environment_is_recognised_until_it_is_torn_down():
 
 def test_a_block_that_counts_queries_is_recognised(db, django_assert_num_queries):
     with django_assert_num_queries(0):
-        assert is_capturing_queries()
-    assert not is_capturing_queries()
+        assert find_capturing_connections()
+    assert not find_capturing_connections()
 
 
 @pytest.mark.parametrize("factory", [RequestFactory, AsyncRequestFactory])
