@@ -39,7 +39,7 @@ __all__ = [
 
 _DOCUMENTED_MODULES = (
     "admin awaiting client drf failpoints functions http keys models monitoring ninja operations outbound outbox "
-    "recovery routers schedules scopes signals signatures stripe tasks testing urls webhooks"
+    "recovery routers schedules scopes signals signatures stripe tasks testing upkeep urls webhooks"
 )
 
 _EXPORTS = {"register_type": ".core.values.registry.register_type"}

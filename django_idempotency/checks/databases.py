@@ -283,8 +283,9 @@ def _check_partitions(alias: str, cover: timedelta, may_create: bool, policies: 
     yield build_message(
         "E036" if is_too_short and not may_create else "W037",
         f"The partitions of {alias!r} {reach}, and records are kept for {spell_duration(longest)}. {consequence}",
-        f"Run manage.py idempotency partitions --database {alias} as the owner of the table, once a day, or "
-        "the task make_partitions. If that changes nothing, a partition is being detached: run idempotency prune.",
+        f"Run manage.py idempotency partitions --database {alias} as the owner of the table. If that changes nothing, "
+        "a partition is being detached: run idempotency prune. Then schedule manage.py idempotency upkeep, or the task "
+        "make_partitions.",
     )
 
 

@@ -1,7 +1,7 @@
 """Create the partitions for sealed records, far enough ahead for MAX_RETENTION.
 
-Without the scheduled task of Celery, run this command daily as the owner of the table. A request creates a partition
-only in an emergency. Existing partitions are not changed.
+Unless upkeep or Celery does it, run this command daily as the owner of the table. A request creates a partition only in
+an emergency. Existing partitions are not changed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Remove expired records: drop partitions whose time is over, or delete rows if the database has no partitions.
 
-Run it hourly, as the owner of the table. It is safe while requests are served, and if it is interrupted, the next run
-goes on from there. It ends with status 3 if a partition needs review.
+Unless upkeep or Celery does it, run it hourly, as the owner of the table. It is safe while requests are served, and if
+it is interrupted, the next run goes on from there. It ends with status 3 if a partition needs review.
 
 It leaves these partitions to you. One that "was not made by this app" may have lost its comment in a restore: set the
 comment 'django_idempotency: partition of sealed keys' again. If somebody began to detach one, run ALTER TABLE

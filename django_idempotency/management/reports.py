@@ -94,7 +94,10 @@ class Output:
             return
         for report in reports:
             if report.error:
-                self._command.stderr.write(f"{report.database}: {report.error}")
+                self.print_error(f"{report.database}: {report.error}")
+
+    def print_error(self, text: str) -> None:
+        self._command.stderr.write(text)
 
     def print_progress(self, text: str) -> None:
         if time.monotonic() >= self._due and not self._is_silent:
@@ -131,6 +134,16 @@ def positive(kind: Callable[[str], float]) -> Callable[[str], float]:
     return convert
 
 
+def select_aliases(options: Options) -> list[str]:
+    """:raises CommandError: ``--database`` names one that holds no keys."""
+    known: Sequence[str] = current().DATABASES
+    named = dict.fromkeys(options["databases"] or known)
+    unknown = [repr(alias) for alias in named if alias not in known]
+    if unknown:
+        raise CommandError(f"{', '.join(unknown)}: not in IDEMPOTENCY['DATABASES'], which lists {', '.join(known)}.")
+    return list(named)
+
+
 def report_each(
     options: Options, kind: Callable[[str], Report], fill: Callable[[Report], None], *, forbidden: str | None = None
 ) -> list[Report]:
@@ -140,12 +153,7 @@ def report_each(
     :param forbidden: what to do if the role lacks a right.
     :raises CommandError: ``--database`` names one that holds no keys.
     """
-    known: Sequence[str] = current().DATABASES
-    named = dict.fromkeys(options["databases"] or known)
-    unknown = [repr(alias) for alias in named if alias not in known]
-    if unknown:
-        raise CommandError(f"{', '.join(unknown)}: not in IDEMPOTENCY['DATABASES'], which lists {', '.join(known)}.")
-    reports = [kind(alias) for alias in named]
+    reports = [kind(alias) for alias in select_aliases(options)]
     fill_each(reports, fill, forbidden=forbidden)
     return reports
 

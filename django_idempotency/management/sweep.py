@@ -7,32 +7,27 @@ terminal, it shows its progress. Any number of sweeps may run at once.
 
 from __future__ import annotations
 
-import signal
-import threading
 import time
 from argparse import ArgumentParser
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import connections
 
 from ..conf import current
-from ..core.contexts import contextmanager
 from ..core.states import Record
 from ..core.wording import in_words, number_of, visible
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_threads import SweepThreads
 from ..recovery.settling import SweepOutcome, SweptClaim
-from ..transactions.connecting import drop_if_broken
 from . import reports
 from .remaining import Remaining, count_remaining
 from .reports import Options, Output
+from .service import Stop, serve, stop_on_signal
 
 _LIMIT_FOR_EACH_THREAD = 1000
 
@@ -60,26 +55,19 @@ class PreviewReport(reports.DatabaseReport):
     stale: int = 0
 
 
-class _Stop:
-    """Whether a signal has asked for the end. A plain flag, because an Event can deadlock in a signal handler."""
-
-    asked = False
-
-    def wait(self, seconds: float) -> None:
-        until = time.monotonic() + seconds
-        while not self.asked:
-            left = until - time.monotonic()
-            if left <= 0:
-                break
-            time.sleep(min(left, 0.25))
-
-
 def add_arguments(parser: ArgumentParser) -> None:
+    add_shared_arguments(parser)
+    how = parser.add_mutually_exclusive_group()
+    how.add_argument("--dry-run", action="store_true", help="only print which claims are stale")
+    how.add_argument("--forever", action="store_true", help="sweep again and again, until SIGTERM or SIGINT")
+
+
+def add_shared_arguments(parser: ArgumentParser) -> None:
+    """Add the options that ``upkeep`` has too."""
     reports.add_arguments(parser)
     parser.add_argument(
         "--limit",
         type=reports.positive(int),
-        default=reports.Default(_LIMIT_FOR_EACH_THREAD),
         metavar="N",
         help="the most claims to sweep on each database (default: 1000 for each thread)",
     )
@@ -90,9 +78,6 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="N",
         help="the most threads, each with its own connection; operations must be thread-safe (default: 1)",
     )
-    how = parser.add_mutually_exclusive_group()
-    how.add_argument("--dry-run", action="store_true", help="only print which claims are stale")
-    how.add_argument("--forever", action="store_true", help="sweep again and again, until SIGTERM or SIGINT")
     parser.add_argument(
         "--interval",
         type=reports.positive(float),
@@ -104,19 +89,19 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a claim needs review."""
-    if isinstance(options["limit"], reports.Default):
-        options = {**options, "limit": _LIMIT_FOR_EACH_THREAD * options["concurrency"]}
     if options["dry_run"]:
         _preview(output, options)
-    elif options["forever"]:
-        _sweep_forever(output, options)
-    else:
-        _sweep_once(output, options)
+        return
+    with stop_on_signal() as stop:
+        if options["forever"]:
+            serve(partial(sweep_in_service, output, options, stop), stop, options["interval"])
+        else:
+            sweep_once(output, options, stop)
 
 
-def _sweep_once(output: Output, options: Options) -> None:
-    with _stop_on_signal() as stop:
-        found = _sweep(output, options, stop)
+def sweep_once(output: Output, options: Options, stop: Stop) -> None:
+    """:raises CommandError: as ``run``."""
+    found = _sweep(output, options, stop)
     counting.flush()  # ``status`` has to know of this sweep, and the process of a job may end without atexit.
     lines = reports.describe_each(found, partial(_summarize, sweeps_again=False))
     output.print_reports(found, lines, dry_run=False)
@@ -126,23 +111,22 @@ def _sweep_once(output: Output, options: Options) -> None:
         raise CommandError(f"Needs review: {number}. The admin shows why.", returncode=reports.NEEDS_ATTENTION)
 
 
-def _sweep_forever(output: Output, options: Options) -> None:
-    with _stop_on_signal() as stop:
-        while True:
-            found = _sweep(output, options, stop)
-            for connection in connections.all(initialized_only=True):
-                drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
-            if any(report.has_news for report in found):
-                lines = reports.describe_each(found, partial(_summarize, sweeps_again=True))
-                output.print_reports(found, lines, dry_run=False)
-                output.print_errors(found)
-            if not any(report.is_cut_short for report in found):
-                stop.wait(options["interval"])
-            if stop.asked:
-                return
+def sweep_in_service(output: Output, options: Options, stop: Stop) -> bool:
+    """Sweep once, and print only what is new. Return whether the sweep was cut short."""
+    found = _sweep(output, options, stop)
+    if any(report.has_news for report in found):
+        lines = reports.describe_each(found, partial(_summarize, sweeps_again=True))
+        output.print_reports(found, lines, dry_run=False)
+        output.print_errors(found)
+    return any(report.is_cut_short for report in found)
 
 
-def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
+def _find_limit(options: Options) -> int:
+    limit: int = _LIMIT_FOR_EACH_THREAD * options["concurrency"] if options["limit"] is None else options["limit"]
+    return limit
+
+
+def _sweep(output: Output, options: Options, stop: Stop) -> list[SweepReport]:
     deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
     passed_over: list[SweepReport] = []  # the databases that got no turn at all, because a signal came first
 
@@ -165,8 +149,8 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     return [report for report in found if report not in passed_over]  # Their report would say that nothing is stale.
 
 
-def _sweep_database(output: Output, options: Options, stop: _Stop, report: SweepReport, seconds: float) -> None:
-    limit = options["limit"] - report.outcomes.total()
+def _sweep_database(output: Output, options: Options, stop: Stop, report: SweepReport, seconds: float) -> None:
+    limit = _find_limit(options) - report.outcomes.total()
     if not limit:
         return
     sweeping.prepare(report.database)
@@ -184,7 +168,7 @@ def _sweep_database(output: Output, options: Options, stop: _Stop, report: Sweep
     if not stop.asked:
         sweep.send_last_tasks()
     report.tasks += sweep.tasks
-    report.is_cut_short = sweep.is_out_of_time or report.outcomes.total() == options["limit"]
+    report.is_cut_short = sweep.is_out_of_time or report.outcomes.total() == _find_limit(options)
     report.remaining = count_remaining(report.database)
 
 
@@ -206,7 +190,7 @@ def _preview(output: Output, options: Options) -> None:
     """Print which claims are stale, and change nothing."""
 
     def find(report: PreviewReport) -> None:
-        for record in sweeping.find_stale(report.database, limit=options["limit"]):
+        for record in sweeping.find_stale(report.database, limit=_find_limit(options)):
             report.stale += 1
             _print_stale(output, report.database, record)
 
@@ -237,29 +221,6 @@ def _print_stale(output: Output, alias: str, record: Record) -> None:
         "held": record.held_reason,
     }
     output.print([f"{_name(alias, record.id, operation)}: {', '.join(facts)}"], document)
-
-
-@contextmanager
-def _stop_on_signal() -> Iterator[_Stop]:
-    """After the first signal, each thread ends with the claim that it is working on. A second one ends all at once."""
-    stop = _Stop()
-    if threading.current_thread() is not threading.main_thread():
-        yield stop
-        return
-
-    def restore() -> None:
-        for number, handler in before.items():
-            signal.signal(number, handler or signal.SIG_DFL)
-
-    def ask(_number: int, _frame: object) -> None:
-        stop.asked = True
-        restore()
-
-    before = {number: signal.signal(number, ask) for number in (signal.SIGTERM, signal.SIGINT)}
-    try:
-        yield stop
-    finally:
-        restore()
 
 
 def _summarize(report: SweepReport, *, sweeps_again: bool) -> list[str]:

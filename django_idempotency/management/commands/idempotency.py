@@ -10,10 +10,10 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from ...conf import problems
-from .. import endpoints, forget, partitions, prune, reconcile, release, resume, show, status, sweep
+from .. import endpoints, forget, partitions, prune, reconcile, release, resume, show, status, sweep, upkeep
 from ..reports import Output
 
-_SUBCOMMANDS = (status, partitions, prune, sweep, resume, show, release, forget, reconcile, endpoints)
+_SUBCOMMANDS = (status, upkeep, partitions, prune, sweep, resume, show, release, forget, reconcile, endpoints)
 """Modules with a docstring, ``add_arguments(parser)`` and ``run(output, options)``."""
 
 

@@ -20,6 +20,7 @@ from ...conf import current
 from ...core.errors import StoreUnavailable
 from ...core.states import State
 from ...transactions.errors import error_class
+from .. import store_for
 from ..layouts import is_flat
 from . import partitions
 from .intervals import Interval, find_missing, needed_reach, reach_of
@@ -106,6 +107,11 @@ def make_ahead(alias: str, *, dry_run: bool = False) -> MadeAhead:
             partitions.create_partitions(connection, missing)
     now, existing = partitions.read_intervals(connection)
     return MadeAhead(missing, reach_of([*existing, *missing], now))
+
+
+def lacks_partitions(alias: str) -> bool:
+    """Return whether ``make_ahead`` has work. This reads only the catalog."""
+    return store_for(alias).partitioned and bool(_find_missing(connections[alias]))
 
 
 def _find_missing(connection: BaseDatabaseWrapper) -> list[Interval]:

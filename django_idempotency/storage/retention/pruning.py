@@ -232,10 +232,15 @@ def _in_one_line(error: DatabaseFailure) -> str:
 # --- rows of a table without partitions ---
 
 
-def _prune_rows(alias: str, dry_run: bool, progress: ShowProgress) -> Iterator[PruneResult]:
+def find_last_expiry(alias: str) -> datetime:
+    """Return the latest ``expires_at`` of the rows that may be deleted now."""
     # The earlier time of two clocks, as for partitions: one of them may have jumped ahead.
     now = min(utc(store_for(alias).now()), datetime.now(timezone.utc))
-    before = as_kept(now - MARGIN)
+    return as_kept(now - MARGIN)
+
+
+def _prune_rows(alias: str, dry_run: bool, progress: ShowProgress) -> Iterator[PruneResult]:
+    before = find_last_expiry(alias)
     expired = IdempotencyKey.objects.using(alias).filter(state=State.SEALED.value, expires_at__lte=before)
     if dry_run:
         outcome, rows = PruneOutcome.DUE, expired.count()

@@ -157,7 +157,7 @@ class TestHowMuch:
         """Each sweep turns to all databases, and tells ``status`` that a sweeper runs."""
         held(number=1), held(number=2)
         monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", seconds)
-        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, _: signal.raise_signal(signal.SIGTERM))
+        monkeypatch.setattr(sweep_command.Stop, "wait", lambda stop, _: signal.raise_signal(signal.SIGTERM))
         lines = sweep("--forever", f"--limit={limit}")[0].splitlines()
         assert lines.count("default: 1 finished") == 2
         assert "default: 1 key still due. The next sweep continues." in lines
@@ -308,11 +308,11 @@ class TestDatabases:
         clock = Mock(**{"monotonic.return_value": 0.0})
         monkeypatch.setattr(sweep_command, "time", clock)
         monkeypatch.setattr(sweeping, "load_operations", lambda: setattr(clock.monotonic, "return_value", 600.0))
-        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
+        monkeypatch.setattr(sweep_command.Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
         assert f"{migrated}: 2 released" in sweep("--forever")[0]
 
     def test_a_silent_service_still_tells_of_it(self, two, capsys, monkeypatch):
-        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
+        monkeypatch.setattr(sweep_command.Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
         call_command("idempotency", "-v", "0", "sweep", "--forever")
         assert capsys.readouterr().err.startswith(f"{two[0]}: ")
 
