@@ -204,6 +204,7 @@ class StagedTask(models.Model):
     class Meta:
         db_table = "idempotency_staged_task"
         default_permissions = ()
+        permissions: ClassVar = [("resolve_stagedtask", "Can send a given-up task again, or mark it as done")]
         indexes: ClassVar = [models.Index(name="idempotency_staged_task_due", fields=["due_at"])]
 
     def __str__(self) -> str:

@@ -6,6 +6,7 @@ database each, or a schema each. In the admin's code, ``key`` is a record, a row
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 import django
@@ -41,6 +42,9 @@ PATIENCE = 5.0
 
 GLANCE = 0.5
 """The seconds for a search that a page makes without being asked. No index helps, so a large table would delay it."""
+
+DOUBLE_CLICK = timedelta(minutes=1)
+"""How long ago the same form may have been sent first."""
 
 CLAIM_STATES: dict[str, Any] = {
     "needs_review": ON_SCREEN["needs review"],

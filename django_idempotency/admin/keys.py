@@ -36,7 +36,7 @@ from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_sta
 from .decision_pages import DECISION_SLUGS, find_decision
 from .filters import AT_MOST, FILTERS, DatabaseFilter, lists_sealed
 from .key_pages import SingleKeyPages
-from .outbox_pages import OutboxPages
+from .outbox_pages import TASK_DECISIONS, OutboxPages
 from .resume_pages import ResumePages
 
 if TYPE_CHECKING:
@@ -119,9 +119,11 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
         # No ATOMIC_REQUESTS: a sweep asks other systems, and the decision must commit before the page reports it.
         decide = guard(self.decide)
         resume = guard(self.resume)
+        decide_about_task = guard(self.decide_about_task)
         for alias in connections:
             resume = transaction.non_atomic_requests(using=alias)(resume)
             decide = transaction.non_atomic_requests(using=alias)(decide)
+            decide_about_task = transaction.non_atomic_requests(using=alias)(decide_about_task)
         urls = [
             path("dashboard/", guard(self.dashboard), name=f"{URL_PREFIX}_dashboard"),
             path("store/", guard(self.store), name=f"{URL_PREFIX}_store"),
@@ -129,6 +131,9 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
             path("resume/", resume, name=f"{URL_PREFIX}_resume"),
             path("find/", guard(self.find), name=f"{URL_PREFIX}_find"),
         ]
+        for slug in TASK_DECISIONS:
+            name = f"{URL_PREFIX}_task_{slug}"
+            urls.append(path(f"outbox/<uuid:task_id>/{slug}/", decide_about_task, {"slug": slug}, name=name))
         for slug in DECISION_SLUGS:
             decision = SimpleLazyObject(partial(find_decision, slug))
             urls.append(path(f"<path:object_id>/{slug}/", decide, {"decision": decision}, name=f"{URL_PREFIX}_{slug}"))

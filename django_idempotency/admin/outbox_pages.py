@@ -1,33 +1,155 @@
-"""The page of the tasks that are not sent yet, or have failed for good. It never shows their arguments."""
+"""The list of unsent tasks, and the pages on which a person decides about one. No page shows a task's arguments."""
 
 from __future__ import annotations
 
-from django.core.exceptions import PermissionDenied
-from django.db.models import F
-from django.http import HttpRequest, HttpResponse
-from django.utils.translation import gettext as _
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
+from django import forms
+from django.contrib import messages
+from django.core.exceptions import PermissionDenied
+from django.db import Error as DatabaseFailure
+from django.db.models import F
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils import timezone
+from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
+
+from ..models import StagedTask
 from ..recovery.support.display import format_duration
 from ..storage.ages import span
-from ..storage.base import first_never
 from ..storage.dialects import Now
 from ..transactions.own_sql import time_limit
-from .base import KeyPages, database_of
+from .base import DOUBLE_CLICK, KeyPages, database_of
+
+if TYPE_CHECKING:
+    from ..recovery.task_decisions import TaskDecision
 
 _AT_ONCE = 100
 
+TASK_DECISIONS: dict[str, dict[str, Any]] = {
+    "send": {
+        "title": gettext_lazy("Send again"),
+        "explanation": gettext_lazy("The next sweep sends the same message."),
+        "warning": gettext_lazy("If the task has run, or still waits in its queue, it can run twice."),
+        "result": gettext_lazy("The next sweep sends the task %s."),
+    },
+    "done": {
+        "title": gettext_lazy("It is done"),
+        "explanation": gettext_lazy("The stored message is deleted, and cannot be sent again."),
+        "warning": gettext_lazy("If the task has not run, its work may never be done."),
+        "result": gettext_lazy("The task %s is marked as done."),
+    },
+}
+"""The texts for each value of ``TaskDecision``."""
+
+
+class TaskForm(forms.Form):
+    """Asks for a reason. The hidden field lets the decision be refused if the task was given up anew meanwhile."""
+
+    failures = forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=2**31 - 1)
+    reason = forms.CharField(
+        label=pgettext_lazy("idempotency", "Reason"),
+        max_length=1000,
+        widget=forms.Textarea(attrs={"rows": 3, "class": "vLargeTextField"}),
+        help_text=gettext_lazy("The list of tasks shows it to others."),
+    )
+
 
 class OutboxPages(KeyPages):
+    def may_decide_tasks(self, request: HttpRequest) -> bool:
+        return self.has_view_permission(request) and request.user.has_perm("django_idempotency.resolve_stagedtask")
+
     def outbox(self, request: HttpRequest) -> HttpResponse:
-        from .deferred import measure_backlog, select_unsent
+        from .deferred import HOW_TO_FIND_OUT, measure_backlog, tell_task_decisions
 
         if not self.has_view_permission(request):
             raise PermissionDenied
         alias = database_of(request)
-        rows = select_unsent(alias).defer("message").annotate(age=span(Now(), F("staged_at")))
         with time_limit(alias):
             total = measure_backlog(alias).staged
-            oldest = list(rows.order_by("staged_at")[:_AT_ONCE]) if total else []
-        never = first_never()  # A task that has failed for good is due at a date that stands for "never".
-        tasks = [(row, format_duration(row.age), row.due_at >= never) for row in oldest]
-        return self.render(request, "outbox.html", {"title": _("Unsent tasks"), "tasks": tasks, "total": total})
+            tasks = list(_select_tasks(alias).order_by("-is_given_up", "staged_at")[:_AT_ONCE]) if total else []
+            rows = self._describe_tasks(request, tasks)
+        context = {
+            "title": _("Unsent tasks"),
+            "rows": rows,
+            "total": total,
+            "how_to_find_out": HOW_TO_FIND_OUT if any(task.is_given_up for task in tasks) else (),
+            "may_decide": self.may_decide_tasks(request),
+            "events": tell_task_decisions(request),
+        }
+        return self.render(request, "outbox.html", context)
+
+    def decide_about_task(self, request: HttpRequest, task_id: UUID, slug: str) -> HttpResponse:
+        from .deferred import HOW_TO_FIND_OUT, TaskDecision, tell_task_decisions
+
+        if not self.may_decide_tasks(request):
+            raise PermissionDenied
+        alias = database_of(request)
+        list_url = self.address(alias, "outbox")
+        task = _select_tasks(alias).filter(pk=task_id, is_given_up=True).first()
+        form = TaskForm(request.POST or None, initial={"failures": task and task.failures})
+        if task is None or form.is_valid():
+            level, text = _carry_out(request, task_id, task, TaskDecision(slug), form)
+            self.message_user(request, text, level)
+            return HttpResponseRedirect(list_url)
+        context = {
+            **TASK_DECISIONS[slug],
+            "row": self._describe_tasks(request, [task])[0],
+            "how_to_find_out": HOW_TO_FIND_OUT,
+            "events": tell_task_decisions(request, object_id=str(task_id)),
+            "form": form,
+            "outbox_url": list_url,
+        }
+        return self.render(request, "task_decision.html", context)
+
+    def _describe_tasks(self, request: HttpRequest, tasks: Sequence[Any]) -> list[dict[str, Any]]:
+        from .deferred import describe_origin, find_own_record
+
+        alias = database_of(request)
+        keys = self.get_queryset(request).filter(pk__in={task.record_id for task in tasks})
+        visible = {key.pk: key for key in keys if self.has_view_permission(request, key)}
+        rows = []
+        for task in tasks:
+            record = find_own_record(task, visible)
+            row = {
+                "task": task,
+                "age": format_duration(task.age),
+                "origin": describe_origin(task, record),
+                "record_url": record and self.address_of(record),
+                "decisions": [
+                    (texts["title"], self.address(alias, f"task_{slug}", task.pk))
+                    for slug, texts in TASK_DECISIONS.items()
+                ],
+            }
+            rows.append(row)
+        return rows
+
+
+def _select_tasks(alias: str) -> Any:
+    from .deferred import is_given_up, select_unsent
+
+    return select_unsent(alias).defer("message").annotate(age=span(Now(), F("staged_at")), is_given_up=is_given_up())
+
+
+def _carry_out(
+    request: HttpRequest, task_id: UUID, task: StagedTask | None, decision: TaskDecision, form: TaskForm
+) -> tuple[int, str]:
+    """Return what to tell the person, and the level of that message.
+
+    :param task: None if it is gone, or is not given up. Otherwise the form is valid.
+    """
+    from .deferred import count_own_entries, decide_task, word_task_entry
+
+    if form.is_valid():
+        try:
+            if task and decide_task(database_of(request), task, decision, user=request.user, **form.cleaned_data):
+                return messages.SUCCESS, TASK_DECISIONS[decision.value]["result"] % task
+        except DatabaseFailure as error:  # The COMMIT may have succeeded, if only its answer was lost.
+            unknown = _("It is not known whether that was done: the database failed with %s. Look again.")
+            return messages.ERROR, unknown % type(error).__name__
+        # After a double click, the browser drops the message of the first one.
+        entry = word_task_entry(decision, form.cleaned_data["reason"])
+        if count_own_entries(request, entry, since=timezone.now() - DOUBLE_CLICK, object_id=str(task_id)):
+            return messages.SUCCESS, _("The form was sent more than once, and carried out the first time: “%s”") % entry
+    return messages.ERROR, _("Nothing was done: the task has changed since you looked at it, or is gone. Look again.")

@@ -6,7 +6,6 @@ To resume a record that is paused or needs review is to hand it back to the swee
 from __future__ import annotations
 
 import time
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from django import forms
@@ -24,7 +23,7 @@ from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
 from ..recovery.support.display import CAUSE_LABELS
 from ..storage.ages import is_stale
 from ..transactions.own_sql import time_limit
-from .base import URL_PREFIX, KeyPages
+from .base import DOUBLE_CLICK, URL_PREFIX, KeyPages
 from .filters import lists_sealed
 
 if TYPE_CHECKING:
@@ -32,9 +31,6 @@ if TYPE_CHECKING:
 
 MOST_SECONDS = 15.0
 """After this time the page stops resuming, and offers to go on. By default, gunicorn kills a worker after 30 s."""
-
-_DOUBLE_CLICK = timedelta(minutes=1)
-"""How long ago the same form may have been sent first."""
 
 
 class ResumeForm(forms.Form):
@@ -114,7 +110,7 @@ class ResumePages(KeyPages):
             warning = _("The database failed (%s). Confirm again to resume the others.") % type(error).__name__
         if resumed == 0 and not warning:
             # This may be the second click of a double click. Report the first one, whose message the browser drops.
-            resumed = count_own_entries(request, word_entry(reason), since=timezone.now() - _DOUBLE_CLICK)
+            resumed = count_own_entries(request, word_entry(reason), since=timezone.now() - DOUBLE_CLICK)
             if not resumed:
                 self.message_user(request, _explain_nothing_to_resume(keys), messages.WARNING)
                 return True

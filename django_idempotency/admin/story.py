@@ -16,6 +16,7 @@ from typing import Any
 from uuid import UUID
 
 from django.contrib.admin.models import LogEntry
+from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
@@ -26,6 +27,8 @@ from ..recovery.support.display import describe_given_up, find_state, format_tim
 from ..recovery.support.repeats import Repeats, is_equal, may_have_run
 from .base import sees_all_databases
 from .contents import response_of
+
+_MOST_TASK_DECISIONS = 10
 
 
 @dataclass(frozen=True)
@@ -225,6 +228,16 @@ def tell_decisions(request: HttpRequest, ids: Iterable[UUID]) -> list[tuple[str,
     return [(format_time(when), what) for when, what in _find_decisions(ids)]
 
 
+def tell_task_decisions(request: HttpRequest, **conditions: Any) -> list[tuple[str, str]]:
+    """Return when who decided what about tasks, the latest first."""
+    if not sees_all_databases(request):
+        return []  # as for records
+    latest = _select_entries("stagedtask").filter(**conditions).order_by("-action_time")[:_MOST_TASK_DECISIONS]
+    return [
+        (format_time(each.action_time), f"{each.user}, {each.object_repr}: {each.change_message}") for each in latest
+    ]
+
+
 def count_own_entries(request: Any, text: str, *, since: datetime, **conditions: Any) -> int:
     """Return how often this person has written ``text`` into the history. That reveals a form that was sent twice."""
     own = LogEntry.objects.filter(content_type__app_label="django_idempotency", user=request.user.pk)
@@ -252,9 +265,13 @@ def _find_later_events(key: Any) -> Iterator[tuple[datetime, str]]:
 
 
 def _find_decisions(ids: Iterable[UUID]) -> Iterator[tuple[datetime, str]]:
-    decided = LogEntry.objects.filter(content_type__app_label="django_idempotency", object_id__in=map(str, ids))
-    for entry in decided.select_related("user").order_by("action_time"):
+    for entry in _select_entries("idempotencykey").filter(object_id__in=map(str, ids)).order_by("action_time"):
         yield entry.action_time, f"{entry.user}: {entry.get_change_message()}"
+
+
+def _select_entries(model: str) -> QuerySet[LogEntry]:
+    entries = LogEntry.objects.filter(content_type__app_label="django_idempotency", content_type__model=model)
+    return entries.select_related("user")
 
 
 def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:

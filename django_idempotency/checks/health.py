@@ -22,7 +22,7 @@ from ..models import IdempotencyKey
 from ..monitoring import history
 from ..operations.checks import check_unanswered_calls
 from ..operations.discovery import load_operations
-from ..outbox.checks import check_unsent_tasks
+from ..outbox.checks import FINISH_GIVEN_UP, check_unsent_tasks
 from ..storage import inspection, store_for
 from ..storage.ages import needs_review, span, stale_for, unfinished_keys
 from ..storage.dialects import Now
@@ -96,6 +96,8 @@ def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> I
 def name_remedy(fault: CheckMessage) -> str:
     if fault.hint == _SLOW_SWEEPER:
         return "Let the sweeper keep up"  # It is scheduled already.
+    if fault.hint == FINISH_GIVEN_UP:
+        return "Decide what needs review"
     return HEALTH[short_id(fault)]
 
 
@@ -135,7 +137,7 @@ def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[Chec
         hint = _SLOW_SWEEPER
     else:
         hint = (
-            f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}. "
+            f"Run manage.py idempotency upkeep every minute, or Celery beat with the tasks of this app, for {alias!r}. "
             "Behind a long Celery queue, sweeps expire: give them workers of their own with beat_schedule(queue=...)."
         )
     if number:
@@ -215,8 +217,8 @@ def _check_pruning(alias: str) -> Iterator[CheckMessage]:
         yield build_message(
             "W054",
             f"Records on {alias!r} expired {expired.days} days ago and were not removed.",
-            f"Run manage.py idempotency prune --database {alias} as the owner of the table, once an hour, or the task "
-            "prune. If one of them runs, it reports what keeps the records.",
+            f"Run manage.py idempotency prune --database {alias} as the owner of the table, which reports what keeps "
+            "the records. Then schedule manage.py idempotency upkeep, or the task prune.",
         )
 
 

@@ -11,6 +11,8 @@ from django.db.models import Count, Max, Q
 
 from ..core.wording import in_words, number_of
 from ..outbox import staged_tasks
+from ..outbox.checks import FINISH_GIVEN_UP
+from ..outbox.given_up_tasks import count_given_up
 from ..storage.ages import is_paused, is_stale, needs_review, stale_for, unfinished_keys
 from ..storage.dialects import Now
 from ..transactions.own_sql import time_limit
@@ -26,6 +28,8 @@ class Remaining:
     """Keys whose next try a sweeper has postponed."""
     needs_review: int
     unsent_tasks: int
+    given_up_tasks: int
+    """Those of the unsent tasks that wait for a person."""
     waiting: int
     """Interrupted keys that sweeps must still leave to their last attempt. A Retry-After prolongs that time."""
     next_due_in: float | None
@@ -52,8 +56,10 @@ class Remaining:
                 f"{number_of(self.needs_review, 'key')} needing review, which sweeps skip. "
                 "Fix the cause and run manage.py idempotency resume, or decide in the admin."
             )
-        if self.unsent_tasks:
-            yield f"{number_of(self.unsent_tasks, 'task')} unsent. A later sweep tries again."
+        if self.unsent_tasks > self.given_up_tasks:
+            yield f"{number_of(self.unsent_tasks - self.given_up_tasks, 'task')} unsent. A later sweep tries again."
+        if self.given_up_tasks:
+            yield f"{number_of(self.given_up_tasks, 'task')} given up, which sweeps skip. {FINISH_GIVEN_UP}"
 
     def describe_wait(self) -> Iterator[str]:
         if self.waiting:
@@ -76,6 +82,7 @@ def count_remaining(alias: str) -> Remaining:
             needs_review=Count("pk", filter=needs_review()),
         )
         tasks = staged_tasks.measure_backlog(alias)
+        given_up = count_given_up(alias) if tasks.failed else 0
     nearest = keys.pop("stale_for")  # It is negative, because these keys are not stale yet.
     next_due_in = None if nearest is None else -nearest.total_seconds()
-    return Remaining(**keys, next_due_in=next_due_in, unsent_tasks=tasks.staged)
+    return Remaining(**keys, next_due_in=next_due_in, unsent_tasks=tasks.staged, given_up_tasks=given_up)

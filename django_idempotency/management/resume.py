@@ -2,6 +2,9 @@
 
 A key must meet all given conditions. Its lease still counts, and a call that may not be sent again is not sent: that
 key needs review again. If somebody has finished a request by hand, record its answer in the admin first.
+
+With --task, it decides about tasks that are given up instead. --task --dry-run lists them, and says how to find out
+whether they have run.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from typing import Any
+from uuid import UUID
 
 from django.apps import apps
 from django.contrib.auth import get_user_model
@@ -25,6 +29,7 @@ from ..storage.ages import unfinished_keys
 from . import reports
 from .remaining import count_remaining
 from .reports import DatabaseReport, Options, Output
+from .resume_tasks import resume_tasks
 
 _CONDITIONS = ("operation", "system", "cause", "older_than")
 _LONGEST_AGE = timedelta(days=36_500)
@@ -51,6 +56,16 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--system", metavar="NAME", help="only records that wait for this system")
     parser.add_argument("--cause", metavar="CAUSE", choices=causes, help=f"only one of: {', '.join(causes)}")
     parser.add_argument("--older-than", metavar="AGE", type=_parse_age, help="only records older than AGE, such as 12h")
+    parser.add_argument(
+        "--task",
+        action="extend",
+        nargs="*",
+        type=_parse_task_id,
+        dest="tasks",
+        metavar="ID",
+        help="have these given-up tasks sent again by the next sweep",
+    )
+    parser.add_argument("--done", action="store_true", help="with --task: their work is done, so delete them unsent")
     reports.add_arguments(parser)
     parser.add_argument("--dry-run", action="store_true", help="only print how many records would be resumed")
     parser.add_argument("--reason", metavar="TEXT", help="why, for the log of each record; needed without --dry-run")
@@ -58,12 +73,30 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def run(output: Output, options: Options) -> None:
-    """:raises CommandError: the reason is missing, the user is unknown, or a database failed."""
-    dry_run = options["dry_run"]
+    """:raises CommandError: an option is missing or wrong, or a database failed."""
+    _validate_task_options(options)
     reason = (options["reason"] or "").strip()
-    if not (reason or dry_run):
+    if not (reason or options["dry_run"]):
         raise CommandError("Say why with --reason TEXT, or see what would be resumed with --dry-run.")
     user = _find_user(options["user"])
+    if options["tasks"] is None:
+        _resume_records(output, options, reason, user)
+    else:
+        resume_tasks(output, options, reason, user)
+
+
+def _validate_task_options(options: Options) -> None:
+    if options["tasks"] is None:
+        if options["done"]:
+            raise CommandError("--done is for tasks. Name them with --task ID, or decide about a key in the admin.")
+    elif any(options[name] is not None for name in _CONDITIONS):
+        raise CommandError("--operation, --system, --cause and --older-than select keys. Leave them out with --task.")
+    elif not (options["tasks"] or options["dry_run"]):
+        raise CommandError("Name each task with --task ID. --task --dry-run lists them.")
+
+
+def _resume_records(output: Output, options: Options, reason: str, user: Any) -> None:
+    dry_run = options["dry_run"]
     conditions = {name: options[name] for name in _CONDITIONS}
 
     waits: dict[str, Iterator[str]] = {}
@@ -96,6 +129,13 @@ def _parse_age(text: str) -> timedelta:
     if not isinstance(age, timedelta) or age > _LONGEST_AGE:
         raise ArgumentTypeError(f"{text!r} is not an age such as 90m, 12h or 7d")
     return age
+
+
+def _parse_task_id(text: str) -> UUID:
+    try:
+        return UUID(text)
+    except ValueError:
+        raise ArgumentTypeError(f"{text!r} is not one of the ids that --task --dry-run lists") from None
 
 
 def _find_user(name: str | None) -> Any:

@@ -1,9 +1,9 @@
 """Show what unfinished records wait for, how far ahead partitions exist, and signs of broken clients.
 
 It ends with status 3 if somebody has to act: keys keep failing, partitions run out, no sweeper runs, a key needs
-review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right or an
-encryption key is missing, or the database is read-only. Each fault comes with what to do about it. Signs of broken
-clients do not change the status. manage.py check --database finds the same faults, and all others.
+review, a task is given up, another system will soon forget a call without an answer, nobody prunes, vacuum does not
+keep up, a right or an encryption key is missing, or the database is read-only. Each fault comes with what to do about
+it. Signs of broken clients do not change the status. manage.py check --database finds the same faults, and all others.
 
 With --json, the unfinished records are in the fields unfinished, trend, headlines and notices, with times in seconds.
 """
@@ -183,6 +183,8 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
     if gauges.staged_tasks:
         age = _format_seconds(gauges.oldest_task_seconds)
         yield "unsent tasks", f"{gauges.staged_tasks}, {gauges.failed_tasks} failed, the oldest for {age}"
+    if gauges.given_up_tasks:
+        yield "given-up tasks", str(gauges.given_up_tasks)
     if gauges.sealed_records is not None:
         yield "sealed", f"about {gauges.sealed_records}"
     if gauges.size_bytes is not None:

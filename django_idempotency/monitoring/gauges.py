@@ -10,6 +10,7 @@ from typing import Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Q
 
+from ..outbox.given_up_tasks import count_given_up
 from ..outbox.staged_tasks import measure_backlog
 from ..storage import store_for
 from ..storage.ages import claim_state, interrupted_keys, is_stale, needs_review, unfinished_keys
@@ -40,6 +41,7 @@ class Gauges:
     failed_tasks: int = field(default=0, metadata={"help": "Staged tasks that could not be sent."})
     oldest_task_seconds: float = field(default=0, metadata={"help": "Age of the oldest staged task; 0 without one."})
     interrupted: int = field(default=0, metadata={"help": "Requests in AT_MOST_ONCE mode that have no response."})
+    given_up_tasks: int = field(default=0, metadata={"help": "Unsent tasks that only a person can decide."})
 
 
 # pg_stat_get_live_tuples counts rows as they are written, and forgets them in a crash; reltuples is as old as the last
@@ -64,6 +66,7 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
         )
         found["interrupted"] = interrupted_keys(connection.alias).count()
         backlog = measure_backlog(connection.alias)
+        found["given_up_tasks"] = count_given_up(connection.alias) if backlog.failed else 0
         if store_for(connection.alias).partitioned:
             with connection.cursor() as cursor:
                 cursor.execute(_STORED)

@@ -9,12 +9,11 @@ import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from django.apps import apps
-from django.db import OperationalError, connections, transaction
 from django.db.models import Count, F, Q
 from django.db.models.lookups import Exact, GreaterThanOrEqual
 
@@ -25,9 +24,8 @@ from ..storage import backlog
 from ..storage.ages import is_left_to_owner, is_paused, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.dialects import Now
-from ..transactions.ending import require_commit
 from ..transactions.own_sql import time_limit
-from ..transactions.silent_rollbacks import mark_beginning
+from .notes import name_decider, unless_conflict, write_history
 
 if TYPE_CHECKING:
     from ..storage.ages import Keys
@@ -94,23 +92,15 @@ def resume_keys(keys: Keys, reason: str, user: Any = None) -> Iterator[int]:
         selected = read_uncached(paused)  # One scan. No index finds the next chunk by its cause.
     remaining = iter(selected)
     while chunk := dict(islice(remaining, CHUNK)):
-        resumed = _resume_chunk(alias, chunk, reason, user)
+        resumed = unless_conflict(alias, partial(_resume_chunk, alias, chunk, reason, user)) or []
         _log(resumed, reason, user)
         yield len(resumed)
 
 
 def _resume_chunk(alias: str, owners: dict[UUID, UUID], reason: str, user: Any) -> list[UUID]:
-    try:
-        with transaction.atomic(using=alias, durable=True):
-            mark_beginning(connections[alias])
-            resumed = backlog.resume_claims(alias, owners)
-            if user is not None:
-                _write_history(resumed, reason, user)
-            require_commit(connections[alias])
-    except OperationalError as error:
-        if not backlog.is_write_conflict(error):
-            raise
-        return []
+    resumed = backlog.resume_claims(alias, owners)
+    if user is not None:
+        write_history(IdempotencyKey, {pk: str(pk) for pk in resumed}, word_entry(reason), user)
     return resumed
 
 
@@ -119,21 +109,8 @@ def word_entry(reason: str) -> str:
     return f"Resumed. {reason}"
 
 
-def _write_history(ids: list[UUID], reason: str, user: Any) -> None:
-    from django.contrib.admin.models import CHANGE, LogEntry
-
-    content_types: Any = apps.get_model("contenttypes", "ContentType").objects
-    shared = {
-        "user_id": user.pk,
-        "content_type_id": content_types.get_for_model(IdempotencyKey).pk,
-        "action_flag": CHANGE,
-        "change_message": word_entry(reason),
-    }
-    LogEntry.objects.bulk_create(LogEntry(object_id=pk, object_repr=pk, **shared) for pk in map(str, ids))
-
-
 def _log(ids: list[UUID], reason: str, user: Any) -> None:
-    who = "command" if user is None else f"user {user.pk}"
+    who = name_decider(user)
     why = visible(reason)
     for pk in ids:
         logger.warning("%s is resumed by %s: %s", pk, who, why)

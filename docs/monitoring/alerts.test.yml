@@ -6,6 +6,8 @@ tests:
     input_series:
       - series: django_idempotency_needs_review{database="default"}
         values: 0x10 1x120 0x60
+      - series: django_idempotency_given_up_tasks{database="default"}
+        values: 0x10 1x60
       - series: django_idempotency_held{database="default"}
         values: 0x10 2x60
       - series: django_idempotency_stale{database="default"}
@@ -19,6 +21,12 @@ tests:
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyNeedsReview", alertstate="firing"})
         eval_time: 12m
         exp_samples: [{labels: '{alertname="IdempotencyNeedsReview", database="default"}', value: 1}]
+      - expr: count by (alertname, database) (ALERTS{alertname="IdempotencyTaskGivenUp", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, database) (ALERTS{alertname="IdempotencyTaskGivenUp", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: '{alertname="IdempotencyTaskGivenUp", database="default"}', value: 1}]
       # As long as nobody has decided.
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyNeedsReview", alertstate="firing"})
         eval_time: 130m

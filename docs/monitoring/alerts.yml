@@ -21,6 +21,18 @@ groups:
             until somebody has decided. `status` and the check W053 report the same.
           runbook_url: https://docs.example.com/how-to/runbook.html#decide
 
+      - alert: IdempotencyTaskGivenUp
+        expr: django_idempotency_given_up_tasks > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value }} tasks of {{ $labels.database }} are given up, and wait for a person"
+          description: >-
+            Find out whether each has run. Then choose "Send again" or "It is done" under "Unsent tasks" in the admin.
+            `manage.py idempotency resume --task --dry-run` lists them too.
+          why: One is enough. No sweeper sends it. `status` and the check W073 report the same.
+          runbook_url: https://docs.example.com/how-to/runbook.html#a-task-that-is-given-up
+
       - alert: IdempotencyWaitingForSystem
         expr: |
           sum by (database, system) (
@@ -129,7 +141,7 @@ groups:
         annotations:
           summary: Partitions of {{ $labels.database }} end in {{ $value | humanizeDuration }}
           description: >-
-            Run `manage.py idempotency partitions` as the role that owns the tables, and schedule that command.
+            Run `manage.py idempotency partitions` as the role that owns the tables, and schedule `upkeep`.
           why: >-
             The seven days for which @once keeps a record, and two days to act. If your MAX_RETENTION is not seven days,
             change the threshold by the difference. Once less than the retention is left, requests are refused with 503

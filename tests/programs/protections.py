@@ -67,6 +67,10 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "tenancy of a correction": (Edit("claims/claiming.py", "corrections.describe_corrector(request)", "()"),),
     "unsigned id of a webhook": (Edit("signatures.py", "if _has_two_ids(headers):\n            return False", "pass"),),
     "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
+    "task as it was seen": (Edit("outbox/given_up_tasks.py", "pk=task_id, failures=failures", "pk=task_id"),),
+    "task that is still given up": (
+        Edit("outbox/given_up_tasks.py", "select_given_up(alias).filter(pk=", "select_unsent(alias).filter(pk="),
+    ),
     "lease of a resumed key": (
         Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
     ),
@@ -279,6 +283,12 @@ class LaterTest:
 
 
 NOTICED_LATER = {
+    "task as it was seen": LaterTest(
+        "wide", "tests/integration/outbox/test_given_up_tasks.py", "test_an_old_form_does_not_decide_a_later_doubt"
+    ),
+    "task that is still given up": LaterTest(
+        "wide", "tests/integration/outbox/test_given_up_tasks.py", "test_a_sender_that_is_faster_than_the_person_wins"
+    ),
     "fairness of the sweeper": LaterTest(
         "wide", "tests/integration/recovery/test_backlogs.py", "test_a_healthy_system_waits_for_one_time_out_of_another"
     ),

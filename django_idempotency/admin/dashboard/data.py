@@ -18,6 +18,7 @@ from ...conf import current
 from ...core.states import State
 from ...models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ...monitoring.history import as_stored, endpoint_of_scope, reading_counts
+from ...outbox.checks import FINISH_GIVEN_UP
 from ...storage import store_for
 from ...storage.ages import needs_review, unfinished_keys, with_ages
 from ...storage.dialects import Interval, Size
@@ -42,8 +43,9 @@ def list_undecided(alias: str, at_most: int) -> list[Any]:
 
 
 def find_faults(alias: str) -> list[CheckMessage]:
-    """Return the faults of the store, without the claims that need a decision: the dashboard begins with those."""
-    return [fault for fault in find_health_faults(alias) if short_id(fault) != "W053"]
+    """Return the faults of the store, without what needs a decision: the dashboard begins with that."""
+    faults = find_health_faults(alias)
+    return [fault for fault in faults if short_id(fault) != "W053" and fault.hint != FINISH_GIVEN_UP]
 
 
 def count_requests(alias: str, shown: Range, now: datetime) -> list[Series]:

@@ -22,6 +22,7 @@ from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...monitoring.incident import UnfinishedGroup, group_unfinished
 from ...monitoring.trend import find_trend
+from ...outbox.given_up_tasks import count_given_up
 from ...recovery.support.display import CAUSE_LABELS, ON_SCREEN, describe_caller, describe_request, format_duration
 from ...recovery.support.incident_texts import (
     count_waiting,
@@ -53,12 +54,14 @@ HEADLINES_AT_ONCE = 3
 def show_dashboard(pages: KeyPages, request: HttpRequest, alias: str, *, may_resume: bool) -> HttpResponse:
     with time_limit(alias):
         claims = count_claims(alias)
+        tasks = count_given_up(alias)
     address = partial(pages.address, alias)
     context = {
         "title": _("Dashboard of idempotency keys"),
         "alias": alias,
         "may_resume": may_resume,
         "databases": _offer_databases(request, alias),
+        "tasks_needing": _describe_given_up_tasks(tasks) if tasks else "",
         "outbox_url": address("outbox"),
         "store_url": address("store"),
         **_describe_attention(pages, alias, claims),
@@ -114,6 +117,10 @@ def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFl
         "last_sweep": _describe_last_sweep(alias),
         "faults": _describe_faults(pages, alias),
     }
+
+
+def _describe_given_up_tasks(n: int) -> str:
+    return ngettext("%s task needs a decision", "%s tasks need a decision", n) % format_number(n)
 
 
 def _describe_faults(pages: KeyPages, alias: str) -> list[str]:

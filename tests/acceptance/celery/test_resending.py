@@ -27,9 +27,11 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
 from django_idempotency.outbox import dispatching, stage
+from django_idempotency.outbox.sending import send_due
 from django_idempotency.outbox.staged_tasks import measure_backlog
 from django_idempotency.recovery.sweeping import Sweep
 from django_idempotency.tasks import IdempotentTask
+from tests.integration.management.helpers import command
 from tests.support.timing.waiting import eventually
 
 mail = Mock(return_value=None)
@@ -228,15 +230,44 @@ def test_a_task_that_is_retrying_is_copied_only_if_its_retry_is_lost(worker):
 
 def test_a_task_that_has_failed_for_good_is_shown_and_can_be_sent_by_hand(worker, admin_client):
     mail.side_effect = [LookupError("private"), None]
-    stage(receipt)
+    staged_id = stage(receipt)
     worker.run()
     assert (sweep_after(60), measure_backlog("default").failed) == (0, 1)
     page = admin_client.get(reverse("admin:django_idempotency_idempotencykey_outbox")).text
     assert ["LookupError" in page, "Given up" in page, "private" in page] == [True, True, False]
-    StagedTask.objects.update(due_at=timezone.now())
+    assert [decide_by_hand(staged_id), decide_by_hand(staged_id)] == [True, False]
     sweep_after(0)
+    assert not decide_by_hand(staged_id), "it is on its way"
     worker.run()
-    assert (mail.call_count, StagedTask.objects.count()) == (2, 0)
+    assert (mail.call_count, StagedTask.objects.count(), worker.queue.get()) == (2, 0, None)
+
+
+def decide_by_hand(staged_id, *options):
+    _, failure = command("resume", "--task", staged_id, "--reason", "Looked it up.", *options)
+    return failure is None
+
+
+@pytest.mark.parametrize(("ending", "left"), [(None, 0), (OSError, 1)], ids=["succeeds", "retries"])
+@pytest.mark.parametrize("is_person_first", [True, False])
+def test_a_late_worker_keeps_a_given_up_task_from_being_sent_by_hand(worker, ending, left, is_person_first):
+    mail.side_effect = ending
+    staged_id = stage(receipt)
+    late = worker.fetch()
+    assert sweep_after(13 * 60) == 0
+    if is_person_first:
+        assert decide_by_hand(staged_id)
+    worker.run(late)
+    assert not decide_by_hand(staged_id)
+    assert (send_due("default"), mail.call_count, StagedTask.objects.count()) == ({}, 1, left)
+
+
+def test_a_late_message_of_a_task_that_a_person_has_marked_as_done_does_not_run(worker, two_days_later):
+    staged_id = stage(receipt)
+    late = worker.fetch()
+    sweep_after(13 * 60)
+    assert decide_by_hand(staged_id, "--done")
+    worker.run(late)
+    assert (mail.call_count, StagedTask.objects.count()) == (0, 0)
 
 
 def test_a_run_that_an_old_worker_did_not_report_is_replayed(worker):
@@ -453,7 +484,7 @@ def test_a_message_whose_copy_has_failed_runs_only_if_it_is_sent_by_hand(worker,
     worker.run(prefetched)
     assert (mail.call_count, find_fate()) == (1, "shown")
     assert f"{staged_id} is dropped" in caplog.text
-    StagedTask.objects.update(due_at=timezone.now())
+    assert decide_by_hand(staged_id)
     sweep_after(0)
     worker.run()
     assert (mail.call_count, find_fate()) == (2, "done")

@@ -21,6 +21,7 @@ PUBLIC = {
     "idempotencykey/outbox.html": {"bodyclass", "breadcrumbs", "content"},
     "idempotencykey/find.html": {"content"},
     "idempotencykey/decision.html": {"breadcrumbs", "content"},
+    "idempotencykey/task_decision.html": {"breadcrumbs", "content"},
     "idempotencykey/resume.html": {"content"},
     "idempotencykey/outage.html": {"content"},
     "idempotencykey/change_list.html": {"extrastyle", "object-tools-items", "search", "pagination"},
@@ -32,6 +33,8 @@ PUBLIC = {
     "idempotencykey/finder.html": set(),
     "idempotencykey/repeat.html": set(),
     "idempotencykey/styles.html": set(),
+    "idempotencykey/task.html": set(),
+    "idempotencykey/task_advice.html": set(),
 }
 
 

@@ -251,6 +251,7 @@ class TestJson:
             "paused": 0,
             "needs_review": 1,
             "unsent_tasks": 0,
+            "given_up_tasks": 0,
             "waiting": 0,
             "next_due_in": None,
         }

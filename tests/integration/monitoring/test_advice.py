@@ -39,7 +39,7 @@ def test_w050_names_a_queue_and_advises_to_start_a_sweeper_only_if_none_runs(is_
     if is_sweeping:
         count("sweep")
     (hint,) = [fault.hint for fault in find_health_faults("default") if fault.id.endswith("W050")]
-    assert ("queue=" in hint, "--forever" in hint) == (True, not is_sweeping)
+    assert ("queue=" in hint, "idempotency upkeep" in hint) == (True, not is_sweeping)
 
 
 def test_a_project_without_any_job_is_told_to_schedule_them(no_operations):

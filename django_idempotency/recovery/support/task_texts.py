@@ -1,0 +1,45 @@
+"""What the admin and the commands say about a task that waits for a person."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from django.utils.translation import gettext as _, gettext_lazy, pgettext
+
+from ...models import StagedTask
+from .display import describe_caller, describe_request, format_exact_time
+
+_CLOCKS_DIFFER = timedelta(seconds=1)
+"""On SQLite, the two times come from clocks of different precision."""
+
+HOW_TO_FIND_OUT = (
+    gettext_lazy("Look for its effect first, such as the invoice or the mail for its request."),
+    gettext_lazy("Its queue knows it by the task id in its last error. If that has none, use the id beside its name."),
+    gettext_lazy("The workers of Celery, Huey and RQ log that id, at the level INFO."),
+    gettext_lazy(
+        "Those of Django Q log another name instead, by default django_q.humanhash.humanize('ID'). In manage.py shell, "
+        "django_q.tasks.fetch('ID') finds a task that has ended, but by default only among the last 250 successes."
+    ),
+    gettext_lazy("Those of Dramatiq log a task that succeeds only if they run with --verbose."),
+    gettext_lazy("If you find nothing, it may still be running, or wait in its queue or for its delay."),
+)
+
+
+def find_own_record(task: StagedTask, records: dict[Any, Any]) -> Any:
+    """Return the record of the task's request if it is among these, which are given by their ids."""
+    record = records.get(task.record_id)
+    # Once a record has expired, another request with the same key gets the same id.
+    return record if record is not None and record.claimed_at <= task.staged_at + _CLOCKS_DIFFER else None
+
+
+def describe_origin(task: StagedTask, record: Any) -> str:
+    """Say which request has started the task.
+
+    :param record: what ``find_own_record`` has returned.
+    """
+    if record is not None:
+        return f"{describe_request(record)}, {describe_caller(record)}, {format_exact_time(record.claimed_at)}"
+    if task.record_id is None:
+        return pgettext("idempotency", "unknown")
+    return _("record not found; it may have expired")
