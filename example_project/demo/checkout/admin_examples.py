@@ -1,4 +1,4 @@
-"""Creates unfinished payments to look at in the admin."""
+"""Creates unfinished payments, and a task that is given up, to look at in the admin."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from uuid import uuid4
 from django.contrib.auth.models import User
 from django.db.models import F
 
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
+from django_idempotency.outbox import sent_tasks
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.storage import store_for
 from django_idempotency.storage.contents import write_progress
@@ -23,14 +24,15 @@ from django_idempotency.storage.contents import write_progress
 from ...payments.factories import AccountFactory, TokenFactory
 from ..client import Request, post
 from ..processor import Fault, Planned, ProcessorControl
-from ..serving import ApiServer
+from ..serving import ApiServer, KillableApi
 
 LONG_AGO = timedelta(hours=20)
 """The bank forgets a key after a day. At this age, the sweeper leaves the decision to a person."""
 
 
 def prepare_admin(api: ApiServer, processor: ProcessorControl) -> None:
-    """Create one payment that needs a decision and one that is held, and print how to log in."""
+    """Create one payment that needs a decision and one that is held, give a task up, and print how to log in."""
+    _give_up_receipt()
     old_key = _leave_unanswered(api, processor, amount=35_00)
     _send_to_review(old_key, processor)
     key = _leave_unanswered(api, processor, amount=42_00)
@@ -46,9 +48,11 @@ def prepare_admin(api: ApiServer, processor: ProcessorControl) -> None:
         "        Under Idempotency keys, two payments wait for the bank. One needs a decision.",
         f"        A customer calls: I paid, and nothing came. Find customer {customer}, key {key}.",
         "        No sweeper runs here: press Check again now.",
+        "        Under Dashboard, a receipt waits for you. After Send again, the command upkeep prints its mail.",
         "Shell   in another terminal:",
         f"        export {' '.join(f'{name}={shlex.quote(value)}' for name, value in environment.items())}",
         f"        {shlex.quote(sys.executable)} -m example_project.manage idempotency status",
+        f"        {shlex.quote(sys.executable)} -m example_project.manage idempotency upkeep",
         "Ctrl-C  ends it.",
         sep="\n",
         flush=True,
@@ -57,12 +61,24 @@ def prepare_admin(api: ApiServer, processor: ProcessorControl) -> None:
 
 def _leave_unanswered(api: ApiServer, processor: ProcessorControl, *, amount: int) -> str:
     """Pay by card while the bank does not answer, and return the key."""
+    processor.plan(Fault.NO_ANSWER_AFTER_EFFECT)
+    return _pay(api, amount=amount)
+
+
+def _pay(api: ApiServer, *, amount: int) -> str:
     account = AccountFactory.create(funds=0)
     card = {"card": "good", "reference": f"order-{uuid4()}"}
     payment = Request("/api/card-payments/", {"account": str(account.pk), "amount": amount, "currency": "EUR", **card})
-    processor.plan(Fault.NO_ANSWER_AFTER_EFFECT)
     post(api.url, payment, token=TokenFactory.create(user=account.owner).key)
     return payment.key
+
+
+def _give_up_receipt() -> None:
+    """Kill a worker before it sends a receipt, and give that task up, as a sweep would after a lost message."""
+    with KillableApi("before_hooks", urls="example_project.urls") as api:
+        api.kill_at("before_hooks")
+        record = IdempotencyKey.objects.get(key=_pay(api, amount=15_00))
+    sent_tasks.give_up(StagedTask.objects.filter(record_id=record.pk), "No worker has reported that it ran.")
 
 
 def _send_to_review(key: str, processor: ProcessorControl) -> None:

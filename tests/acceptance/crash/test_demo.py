@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit, urlunsplit
 from uuid import uuid4
@@ -136,6 +137,13 @@ def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
     # The held payment becomes stale after a few seconds, which a slow machine needs to start the command.
     assert re.search(r"^  stale +(0|1, including 1 held)$", status.stdout, re.MULTILINE), status
     assert re.search(r"^  needs review +1$", status.stdout, re.MULTILINE), status
+    assert re.search(r"^  given-up tasks +1$", status.stdout, re.MULTILINE), status
+    upkeep = shlex.split(read_until(process, "idempotency upkeep")[-1])
+    run = partial(subprocess.check_output, cwd=ROOT, env={"PATH": os.environ["PATH"], **told}, text=True)
+    resume = [*upkeep[:-1], "resume", "--task"]
+    (task_id,) = re.findall(r"payments.receipt (\S+)\n.*Card payment", run([*resume, "--dry-run"]))
+    run([*resume, task_id, "--reason", "No mail came."])
+    assert run(upkeep).count("Subject: Your payment of 15") == 1
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=PATIENT)
     assert process.returncode == 0
