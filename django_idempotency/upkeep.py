@@ -23,13 +23,13 @@ def run_upkeep(
     # A module of tasks may be imported before the models are loaded.
     from django.core.management.base import BaseCommand
 
-    from .management import reports, service, upkeep
+    from .management import reports, service, sweep, upkeep
 
     if isinstance(databases, str):
         raise TypeError(f"databases must be a collection of aliases, such as [{databases!r}], not a str.")
     if type(sweep_concurrency) is not int or sweep_concurrency < 1:
         raise ValueError(f"sweep_concurrency must be an int of at least 1, not {sweep_concurrency!r}.")
-    options = {"databases": databases, "concurrency": sweep_concurrency, "limit": None}
+    options = {"databases": databases, "concurrency": sweep_concurrency, "limit": sweep.DEFAULT_LIMIT}
     options |= {"partitions": make_partitions, "prune": prune, "json": False, "verbosity": 0}
     # No signal sets this Stop, because the signals belong to the worker that calls.
     problems = upkeep.run_once(reports.Output(BaseCommand(), options), options, service.Stop())

@@ -29,7 +29,8 @@ from .remaining import Remaining, count_remaining
 from .reports import Options, Output
 from .service import Stop, serve, stop_on_signal
 
-_LIMIT_FOR_EACH_THREAD = 1000
+DEFAULT_LIMIT = reports.Default(1000)
+"""For each thread."""
 
 
 @dataclass
@@ -68,6 +69,7 @@ def add_shared_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=reports.positive(int),
+        default=DEFAULT_LIMIT,
         metavar="N",
         help="the most claims to sweep on each database (default: 1000 for each thread)",
     )
@@ -122,8 +124,8 @@ def sweep_in_service(output: Output, options: Options, stop: Stop) -> bool:
 
 
 def _find_limit(options: Options) -> int:
-    limit: int = _LIMIT_FOR_EACH_THREAD * options["concurrency"] if options["limit"] is None else options["limit"]
-    return limit
+    threads = options["concurrency"] if isinstance(options["limit"], reports.Default) else 1
+    return int(options["limit"] * threads)
 
 
 def _sweep(output: Output, options: Options, stop: Stop) -> list[SweepReport]:
