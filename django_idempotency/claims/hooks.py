@@ -13,6 +13,8 @@ UNPACK_BY_OPERATION = "django_idempotency.operations.packing.unpack_by_operation
 
 QUEUES = "django_idempotency.outbox.queues"
 
+ROUTED_ENDPOINTS = "django_idempotency.urls.discovery.protections.list_routed_endpoints"
+
 
 @cache
 def load_hook(path: str) -> Any:

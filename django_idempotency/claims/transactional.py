@@ -252,7 +252,7 @@ class TransactionalClaim(Claim):
         rolls_back = self.policy.rollback_on_exception or self.transactions.is_request_atomic(self.store.alias)
         if not rolls_back and self._is_intact():
             return self.writes.find() is not Written.NOTHING
-        if not self.writes.have_lasting_effect():
+        if not self.writes.has_effect_outside():
             return False
         self._undo(error)
         return True
@@ -319,7 +319,7 @@ class TransactionalClaim(Claim):
     def _release(self, result: HandlerResult, action: Action) -> None:
         self.close_generators(None)
         if action is Action.RELEASE:
-            if result.status >= 500 and result.exception is not None and self.writes.follow_handler():
+            if result.status >= 500 and result.exception is not None and self.writes.has_write_after_handler():
                 self.after_end.append(partial(logger.error, _LOST_REPORT, self.row.id, exc_info=result.exception))
             self._abandon(None)
             return
@@ -404,7 +404,7 @@ class TransactionalClaim(Claim):
         keeps_writes = result.is_refusal and not ruling.forces_release and not may_have_lost_writes
         is_released_anyway = result.status >= 400 and ruling.decision is Decision.RELEASE
         is_raised = result.exception is not None
-        is_made_up_for = is_raised and result.status < 400 and self.writes.follow_handler()
+        is_made_up_for = is_raised and result.status < 400 and self.writes.has_write_after_handler()
         writes_may_stay = keeps_writes or is_made_up_for
         needs_no_undo = is_released_anyway or self._has_undone_writes  # A release rolls everything back.
         if is_raised and not writes_may_stay and not needs_no_undo:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 from django.db import connections
@@ -11,7 +11,7 @@ from django.http import HttpRequest
 from ..claims.claim import find_current_claim
 from ..internals.django.db import find_blocks
 from ..internals.django.db_requests import find_wrapped, has_opted_out
-from ..transactions.atomic_requests import AtomicRequests
+from ..transactions.atomic_requests import AtomicRequests, OpenBlocks
 from ..transactions.request import RequestTransactions
 from .layers import layers_of, own_attribute
 
@@ -27,35 +27,35 @@ def transactions_of(
     :param is_target: returns whether the view that the URL resolved to is the protected one. If it is not, another view
         is calling the protected one, and the transaction belongs to that view.
     """
-    # Django opens the transaction on its first alias last, so that it commits first.
-    aliases = [alias for alias, entry in connections.settings.items() if entry["ATOMIC_REQUESTS"]][::-1]
-    if not aliases:
-        return RequestTransactions(on_reopen)
-    match = getattr(request, "resolver_match", None)
-    callback = getattr(match, "func", None)
-    open_blocks = {alias: find_blocks(connections[alias]) for alias in aliases if not has_opted_out(callback, alias)}
-    found = {}  # Django's block for each database, or None if the project has opened further blocks there.
-    for alias, blocks in open_blocks.items():
-        if blocks:
-            found[alias] = blocks[0] if len(blocks) == 1 else None
-    is_first_request = _reserve_blocks(found.values(), request)
-    if not found or not is_first_request or find_current_claim() is not None:
-        return RequestTransactions(on_reopen)
-    if callback and is_target(find_wrapped(open_blocks, match)):
-        return AtomicRequests(found, on_reopen)  # Django opened them for this very view, so the claim may commit them.
+    blocks = _find_open_blocks(request)
+    if blocks and _reserve_blocks(blocks, request) and _is_opened_for(is_target, blocks, request):
+        return AtomicRequests(blocks, on_reopen)
     return RequestTransactions(on_reopen)
 
 
-def _reserve_blocks(blocks: Iterable[Any], request: HttpRequest) -> bool:
-    """Note ``request`` as the owner of the blocks, and return ``True``. Stop with ``False`` at one that has another.
+def _find_open_blocks(request: HttpRequest) -> OpenBlocks:
+    found = {}
+    # Django opens the transaction on its first alias last, so that it commits first.
+    for alias, entry in reversed(connections.settings.items()):
+        if entry["ATOMIC_REQUESTS"] and not has_opted_out(getattr(_match_of(request), "func", None), alias):
+            found[alias] = find_blocks(connections[alias])
+    return {alias: blocks for alias, blocks in found.items() if blocks}
 
-    A batch view may build a request for each of its items.
-    """
-    for block in filter(None, blocks):
-        owner = vars(block).setdefault(_REQUEST, request)
-        if owner is not request:
-            return False
-    return True
+
+def _reserve_blocks(blocks: OpenBlocks, request: HttpRequest) -> bool:
+    """Return ``False`` if an earlier request has reserved them. A batch view may build one for each of its items."""
+    owners = (vars(block).setdefault(_REQUEST, request) for block, *inner in blocks.values() if not inner)
+    return all(owner is request for owner in owners)
+
+
+def _is_opened_for(is_target: Callable[[Any], bool], blocks: OpenBlocks, request: HttpRequest) -> bool:
+    """Return whether Django has opened the blocks for this very view, so that its claim may commit them."""
+    match = _match_of(request)
+    return match is not None and find_current_claim() is None and is_target(find_wrapped(blocks, match))
+
+
+def _match_of(request: HttpRequest) -> object:
+    return getattr(request, "resolver_match", None)  # A test may call the view directly.
 
 
 def leads_to(callback: Any, view: Any) -> bool:

@@ -16,7 +16,7 @@ from ..internals.django import db
 from ..internals.psycopg import as_text
 from ..notices import warn_once
 from ..transactions import statements
-from ..transactions.writes import watch_connections
+from ..transactions.watching import watch_connections
 
 _WARNING = (
     "%s: a phase wrote to a database other than its key's. That write commits separately, so a retry can repeat it. "

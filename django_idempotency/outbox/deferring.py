@@ -45,9 +45,9 @@ from ..transactions.on_commit import is_in_hook
 from . import staged_tasks
 from .commit_hooks import TaskHook, find_dispatcher
 from .errors import MayBeSent, describe_failure
+from .message_column import encode_deferred_message
 from .queues.base import DEFERRED, TAKEN, DeferredCall
 from .sending_deferred import send_after_commit, send_unstored
-from .stored_messages import encode_deferred_message
 
 logger = logging.getLogger("django_idempotency")
 
@@ -143,7 +143,7 @@ def _has_uncommitted_writes(claim: Claim) -> bool:
     connection = claim.connection
     if connections[connection.alias] is not connection:
         return True  # An event loop or another thread is calling. It cannot ask what has been written.
-    return db.cannot_commit(connection) or (claim.writes is not None and claim.writes.are_uncommitted())
+    return db.cannot_commit(connection) or (claim.writes is not None and claim.writes.has_uncommitted_write())
 
 
 def _is_in_except_block(claim: Claim) -> bool:

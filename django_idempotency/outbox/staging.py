@@ -18,9 +18,9 @@ from ..storage.packets import require_room_in_packet
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
 from .commit_hooks import TaskHook, find_dispatcher
+from .message_column import encode_message
 from .queues.packing import pack
 from .sending import send_committed
-from .stored_messages import encode_message
 
 
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:

@@ -58,7 +58,7 @@ from ..drf.objects import (
 from ..drf.schema import show_contract
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
-from ..transactions.writes import watch_connections
+from ..transactions.watching import watch_connections
 from .actions import RunningAction
 from .chosen_ids import find_id_fields, refuse_overwriting
 from .etags import PreconditionFailed, has_tag, matches_row, name_model, name_state, read_versions, set_cacheable_etag

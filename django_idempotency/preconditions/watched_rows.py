@@ -18,7 +18,7 @@ from ..internals.django import db
 from ..internals.psycopg import as_text
 from ..transactions import statements
 from ..transactions.errors import is_temporary
-from ..transactions.writes import watch_connections
+from ..transactions.watching import watch_connections
 from .reservations import Reservation
 
 logger = logging.getLogger("django_idempotency")

@@ -13,7 +13,6 @@ from contextlib import ExitStack
 from typing import Any, TypeVar
 
 from django.apps import apps
-from django.db import connections
 from django.db.models import Model
 from django.utils.module_loading import import_string
 
@@ -23,16 +22,65 @@ from ..scopes import connections_of_tenants
 
 _Result = TypeVar("_Result")
 
-_PGSCHEMAS = "django_pgschemas"
-"""Used instead of a database alias, because django-pgschemas has one current schema for all connections."""
+
+class _Tenants:
+    """django-tenants, which keeps a tenant on each connection."""
+
+    package = "django_tenants"
+
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+
+    def read_schema(self) -> str:
+        return str(self.connection.schema_name)
+
+    def read_tenant(self) -> Any:
+        return self.connection.tenant
+
+    @contextmanager
+    def activate(self, schema: str, tenant: Any) -> Iterator[None]:
+        former = self.connection.tenant
+        try:
+            if tenant is None:
+                self.connection.set_schema(schema)
+            else:
+                self.connection.set_tenant(tenant)
+            yield
+        finally:
+            self.connection.set_tenant(former)
+
+
+class _PgSchemas:
+    """django-pgschemas, which keeps one tenant for all connections."""
+
+    package = "django_pgschemas"
+
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+
+    def read_schema(self) -> str:
+        return str(self.read_tenant().schema_name)
+
+    def read_tenant(self) -> Any:
+        return import_string("django_pgschemas.schema.get_current_schema")()
+
+    def activate(self, schema: str, tenant: Any) -> Any:
+        return tenant or import_string("django_pgschemas.schema.Schema").create(schema)
+
+
+_Library = _Tenants | _PgSchemas
+
+
+def _find_libraries() -> dict[str, _Library]:
+    """Return what keeps a tenant, by the name under which its schema is stored."""
+    chosen = connections_of_tenants()
+    if apps.is_installed(_PgSchemas.package):
+        return {_PgSchemas.package: _PgSchemas(chosen[-1])}
+    return {each.alias: _Tenants(each) for each in chosen if hasattr(each, "set_tenant")}
 
 
 def read_schemas() -> dict[str, str]:
-    """Return the schema of each connection that has tenants."""
-    if apps.is_installed(_PGSCHEMAS):
-        return {_PGSCHEMAS: import_string("django_pgschemas.schema.get_current_schema")().schema_name}
-    chosen: list[Any] = connections_of_tenants()
-    return {each.alias: each.schema_name for each in chosen if hasattr(each, "set_tenant")}
+    return {name: library.read_schema() for name, library in _find_libraries().items()}
 
 
 @contextmanager
@@ -42,48 +90,30 @@ def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Itera
     :param must_exist: check that the schema exists, and activate the tenant's model instance, as the middleware does.
     :raises NeedsReview: a schema cannot be entered. The queries would go to the public one instead.
     """
-    present = read_schemas()
+    libraries = _find_libraries()
     with ExitStack() as stack:
-        for alias, schema in schemas.items():
-            if alias not in present:
-                raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {alias!r}")
-            is_entered = present[alias] == schema
-            if is_entered and _has_row(alias):
-                continue  # The tenant's model instance is active already.
-            tenant = _load_tenant(alias, schema) if must_exist else None
-            if is_entered and tenant is None:
-                continue  # The schema is active, and there is no instance to add.
-            if alias == _PGSCHEMAS:
-                stack.enter_context(tenant or import_string("django_pgschemas.schema.Schema").create(schema))
-                continue
-            connection: Any = connections[alias]
-            stack.callback(connection.set_tenant, connection.tenant)
-            if tenant is None:
-                connection.set_schema(schema)
-            else:
-                connection.set_tenant(tenant)
+        for name, schema in schemas.items():
+            if name not in libraries:
+                raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {name!r}")
+            library = libraries[name]
+            is_active = library.read_schema() == schema
+            has_row = is_active and isinstance(library.read_tenant(), Model)  # schema_context() sets only a name.
+            tenant = _load_tenant(library, schema) if must_exist and not has_row else None
+            if tenant is not None or not is_active:
+                stack.enter_context(library.activate(schema, tenant))
         yield
 
 
-def _has_row(alias: str) -> bool:
-    """Return whether the present tenant is a row. ``schema_context()`` sets only the name of a schema."""
-    if alias == _PGSCHEMAS:
-        return isinstance(import_string("django_pgschemas.schema.get_current_schema")(), Model)
-    return isinstance(getattr(connections[alias], "tenant", None), Model)
-
-
-def _load_tenant(alias: str, schema: str) -> Any:
+def _load_tenant(library: _Library, schema: str) -> Any:
     """Return the row of the tenant, or None if the schema has none, as the public one may."""
-    connection = connections_of_tenants()[-1] if alias == _PGSCHEMAS else connections[alias]
-    with connection.cursor() as cursor:
+    with library.connection.cursor() as cursor:
         cursor.execute("SELECT 1 FROM pg_catalog.pg_namespace WHERE nspname = %s", [schema])
         if cursor.fetchone() is None:
             raise NeedsReview(f"the schema {schema!r} of its tenant does not exist any more")
-    package = _PGSCHEMAS if alias == _PGSCHEMAS else "django_tenants"
-    model = import_string(f"{package}.utils.get_tenant_model")()
+    model = import_string(f"{library.package}.utils.get_tenant_model")()
     if model is None:
         return None
-    return model._default_manager.using(connection.alias).filter(schema_name=schema).first()  # noqa: SLF001
+    return model._default_manager.using(library.connection.alias).filter(schema_name=schema).first()  # noqa: SLF001
 
 
 def pack_schemas() -> bytes:

@@ -33,20 +33,21 @@ from .request import RequestTransactions
 from .silent_rollbacks import mark_beginning, require_same_transaction
 from .state import is_begun, is_used
 
+OpenBlocks = Mapping[str, list[transaction.Atomic]]
+"""The ``atomic()`` blocks of each database with ATOMIC_REQUESTS, outermost first."""
+
 
 class AtomicRequests(RequestTransactions):
-    """:param request_atomics: Django's block around the view for each alias, or None if others are open too."""
-
-    def __init__(
-        self, request_atomics: Mapping[str, transaction.Atomic | None], on_reopen: Callable[[], None] | None
-    ) -> None:
+    def __init__(self, open_blocks: OpenBlocks, on_reopen: Callable[[], None] | None) -> None:
         super().__init__(on_reopen)
-        self._request_atomics = request_atomics
+        self._aliases = [*open_blocks]
+        # If the project has opened a further block, the claim can end neither that nor Django's.
+        self._request_atomics = {alias: block for alias, (block, *inner) in open_blocks.items() if not inner}
 
     def must_stay_open(self, alias: str) -> bool:
-        if alias in self._request_atomics and connections[alias].vendor == "sqlite":
+        if alias in self._aliases and connections[alias].vendor == "sqlite":
             return False  # It has one writer at a time.
-        used = [connections[each] for each in self._request_atomics]
+        used = [connections[each] for each in self._aliases]
         if not all(self.only_request_atomic_is_open(each) and not db.cannot_commit(each) for each in used):
             return False  # The claim refuses these.
         if any(db.count_blocks(each) > len(db.find_blocks(each)) for each in used):
@@ -63,7 +64,7 @@ class AtomicRequests(RequestTransactions):
         stop_watching()
         # Open the rest even if one database is down. Otherwise, an exception handler would write to them in autocommit.
         with ExitStack() as stack:
-            for alias in reversed([each for each in self._request_atomics if each != but]):
+            for alias in reversed([each for each in self._aliases if each != but]):
                 stack.callback(self.open_block, connections[alias])
 
     def open_block(self, connection: BaseDatabaseWrapper) -> Block:
@@ -88,7 +89,7 @@ class AtomicRequests(RequestTransactions):
         for alias, each in self.blocks.items():
             connection = each.connection
             mark_beginning(connection)
-            if alias in self._request_atomics and connection.features.uses_savepoints and is_used(connection):
+            if alias in self._aliases and connection.features.uses_savepoints and is_used(connection):
                 each.pre_claim_savepoint = SentSavepoint(connection)
                 if each is block and is_begun(connection) and db.supports_multiple_statements(connection):
                     statement = each.pre_claim_savepoint.statement
@@ -124,23 +125,23 @@ class AtomicRequests(RequestTransactions):
         super().commit(last)
 
     def is_request_atomic(self, alias: str) -> bool:
-        return alias in self._request_atomics
+        return alias in self._aliases
 
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:
         alias = connection.alias
         return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._request_atomics.get(alias)]
 
     def undo_request(self, *aliases: str) -> None:
-        for alias in aliases or self._request_atomics:
+        for alias in aliases or self._aliases:
             if self.only_request_atomic_is_open(connections[alias]):
                 self.blocks[alias] = Block(connections[alias], self._request_atomics[alias])
         self.roll_back()
-        for alias in self._request_atomics.keys() & current().DATABASES:
+        for alias in set(self._aliases).intersection(current().DATABASES):
             drop_if_read_only(connections[alias])
 
     def restore_request_atomics(self) -> None:
         for alias, atomic in self._request_atomics.items():
-            if atomic is not None and atomic not in db.find_blocks(connections[alias]):
+            if atomic not in db.find_blocks(connections[alias]):
                 _enter_again(atomic, connections[alias])
 
 

@@ -10,23 +10,18 @@ writes. It may also repeat writes to tables such as those of sessions. Both coun
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
-from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
-from ..core.contexts import contextmanager
 from ..internals.django import db
-from ..internals.psycopg import as_text
 from .on_commit import has_new_hooks
 from .state import is_begun, is_busy
-from .statements import may_write
 
 if TYPE_CHECKING:
     from .statement_logs import StatementLog
@@ -100,7 +95,6 @@ class Writes(db.TransparentWrapper):
 
     is_in_handler = True
     _has_other_effect = False  # Set by note_effect().
-    _failed: tuple[tuple[BaseDatabaseWrapper, object], ...] = ()  # The latest statements that have failed.
 
     def __init__(self, in_transaction: Iterable[BaseDatabaseWrapper]) -> None:
         db.report_procedures()
@@ -136,7 +130,6 @@ class Writes(db.TransparentWrapper):
         except DatabaseFailure:
             if transaction := self._transactions.get(connection):
                 self.has_failed_query |= db.count_blocks(connection) == transaction.blocks
-                self._failed = (*self._failed[-_MOST_UNREAD:], (connection, sql))
             if many:  # The rows before the faulty one may stay.
                 self.note_statement(connection, sql)
             raise
@@ -179,21 +172,32 @@ class Writes(db.TransparentWrapper):
 
     def find(self) -> Written:
         """Return what would stay after a COMMIT. This may send a query."""
-        if self.have_lasting_effect():
+        if self.has_effect_outside():
             return Written.EFFECT
         found = [self._find_in(each) for each in self._find_intact()]
         return max(found, key=lambda each: each.value, default=Written.NOTHING)
 
-    def have_lasting_effect(self) -> bool:
+    def has_effect_outside(self) -> bool:
         """Return whether the handler has had an effect outside the transactions, which no rollback undoes."""
         self._read()
         outside = [log for connection, log in self._logs.items() if connection not in self._transactions]
         return self._has_other_effect or any(log.changes.effect_table or log.has_called_routine() for log in outside)
 
-    def follow_handler(self) -> bool:
-        """Return whether a table of the project has been written to after the handler."""
+    def has_write_after_handler(self) -> bool:
+        """Return whether later code, such as an exception handler, has written to a table of the project."""
         self._read()
         return not all(log.has_only_bookkeeping() for log in self._logs.values())
+
+    def has_uncommitted_write(self) -> bool:
+        """Return whether another process would miss something that was written. This may send a query."""
+        self._read()
+        for transaction in self._find_intact():
+            log = self._log_of(transaction.connection)
+            if log.changes.effect_table or log.changes.incidental_tables:
+                return True
+            if transaction.ask_server(log) is Written.EFFECT:
+                return True
+        return False
 
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)
@@ -204,25 +208,6 @@ class Writes(db.TransparentWrapper):
         if unseen is Written.NOTHING and (has_hook or log.changes.incidental_tables):
             return Written.INCIDENTAL
         return unseen
-
-    def are_uncommitted(self) -> bool:
-        """Return whether another process would miss something that was written. This may send a query."""
-        if self.has_sent_write():
-            return True
-        return any(each.ask_server(self._log_of(each.connection)) is Written.EFFECT for each in self._find_intact())
-
-    def has_sent_write(self) -> bool:
-        """Return whether the statements alone show a write that waits for the COMMIT."""
-        self._read()
-        changes = [self._log_of(each.connection).changes for each in self._find_intact()]
-        return any(each.effect_table or each.incidental_tables for each in changes)
-
-    def has_tried_write(self) -> bool:
-        """Return whether the statements show a write in the transactions, even one that failed or was rolled back."""
-        self._read()
-        if any(self._log_of(connection).has_seen_write for connection in self._transactions):
-            return True
-        return any(may_write(as_text(sql, connection)) for connection, sql in self._failed)
 
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]
@@ -238,27 +223,6 @@ class Writes(db.TransparentWrapper):
         unread, self._unread = self._unread, []
         for connection, sql, rowcount, by_handler in unread:
             self._log_of(connection).read(sql, rowcount, by_handler)
-
-
-@contextmanager
-def watch_writes(in_transaction: Iterable[BaseDatabaseWrapper]) -> Iterator[Writes]:
-    writes = Writes(in_transaction)
-    try:
-        yield writes
-    finally:
-        writes.stop()
-
-
-@contextmanager
-def watch_connections(wrapper: Callable[..., Any], aliases: Iterable[str]) -> Iterator[None]:
-    """Put an execute wrapper on this thread's connections, for code that must see each statement as it passes."""
-    with ExitStack() as stack:
-        for alias in aliases:
-            with suppress(ImproperlyConfigured):  # This process may lack the driver of a database it never uses.
-                wrappers = db.wrappers_of(connections[alias])
-                wrappers.insert(0, wrapper)  # An execute_wrapper() block removes the last one when it exits.
-                stack.callback(wrappers.remove, wrapper)
-        yield
 
 
 @receiver(connection_created)

@@ -28,6 +28,7 @@ from ...core.fingerprint import (
 )
 from ...core.nesting import MAX_DEPTH, is_too_deep
 from ...internals.django.lengths import BROKEN_OFF, read_length
+from ...internals.django.requests import has_form
 from ...internals.django.streams import peek
 from .media_types import CONTENT_HEADERS, read_media_type
 
@@ -52,7 +53,7 @@ def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
     except UnreadablePostError as error:
         raise MalformedBody(BROKEN_OFF) from error
     if body is None:  # The stream is consumed, usually because the CSRF check has parsed a multipart form.
-        from .uploads import read_parsed_form
+        from .parsed_forms import read_parsed_form
 
         return read_parsed_form(request)
     return body
@@ -67,15 +68,26 @@ def _read_file(request: HttpRequest, file: Any, *, needs_fields: bool) -> Body:
     body: Body | None = None
     media_type = read_media_type(request)
     if request.content_type == MULTIPART:
-        from .uploads import read_multipart
-
-        body = read_multipart(request, file, size, media_type)
+        body = _read_multipart(request, file, size, media_type)
     elif size and "charset" not in dict(media_type):  # the parsers here assume UTF-8
         body = _read_document(request.content_type or "", file, size, media_type, needs_fields=needs_fields)
     if body is None and not size:
         # Django decodes the query string with the charset of the body, even if there is no body.
         return EmptyBody(tuple(pair for pair in media_type if pair[0] in ("charset", *CONTENT_HEADERS)))
     return body or OpaqueBody(digest_stream(file), media_type)
+
+
+def _read_multipart(request: HttpRequest, file: Any, size: int, media_type: MediaType) -> Body | None:
+    """Return None if there is no form, so that the bytes are compared."""
+    from .multipart import parse_multipart  # Most APIs take no uploads, and start faster without these.
+    from .parsed_forms import read_parsed_form
+
+    body = parse_multipart(request, file, size, media_type) if size else None
+    if body is not None or not has_form(request):
+        return body
+    # A middleware has replaced the bytes, or has added fields. The view may read either, so both are compared.
+    form = read_parsed_form(request)
+    return replace(form, media_type=(*form.media_type, ("Content-Digest", digest_stream(file))))
 
 
 def _has_unread_chunks(request: HttpRequest) -> bool:

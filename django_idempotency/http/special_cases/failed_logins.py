@@ -17,12 +17,11 @@ from functools import partial, wraps
 from typing import Any
 
 from django.db import Error as DatabaseFailure
-from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
 from ...internals.django.signals import Receiver
-from ...transactions.writes import watch_writes
+from ...transactions.watching import WriteAttempts, watch_connections
 
 logger = logging.getLogger("django_idempotency")
 
@@ -38,21 +37,22 @@ def keep_writes(receiver: Receiver) -> Receiver:
 def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> Any:
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
-    used = [block.connection for block in claim.transactions.blocks.values()]
-    with watch_writes(used) as writes:
+    aliases, writes = [*claim.transactions.blocks], WriteAttempts()
+    with watch_connections(writes, aliases):
         try:
             return receiver(**arguments)
         finally:  # It may count the failure and then raise, to refuse a caller who is locked out.
-            if writes.has_tried_write():
-                claim.after_end.append(partial(_call_if_undone, claim, again, used))
+            if writes.count:
+                claim.after_end.append(partial(_call_if_undone, claim, again, aliases))
 
 
-def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], used: list[BaseDatabaseWrapper]) -> None:
+def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], aliases: list[str]) -> None:
     if not claim.has_rolled_back:
         return
-    with watch_writes(used) as writes:
+    writes = WriteAttempts()
+    with watch_connections(writes, aliases):
         try:
             again()
         except Exception as error:  # A receiver that writes and then raises has locked the caller out, as it should.
-            if isinstance(error, DatabaseFailure) or not writes.has_tried_write():
+            if isinstance(error, DatabaseFailure) or not writes.count:
                 logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)

@@ -23,6 +23,7 @@ from django.utils import timezone
 
 from ...claims.claiming import database_for
 from ...claims.comparing import has_fingerprint
+from ...claims.hooks import ROUTED_ENDPOINTS, load_hook
 from ...claims.keyed_request import KeyedRequest
 from ...conf import current
 from ...core.errors import StoreUnavailable
@@ -163,10 +164,5 @@ def _lacks_view(endpoint: str) -> bool:
 
 def _without_routed(endpoints: set[str]) -> set[str]:
     """Leave out the names that only look like a lost path, such as those of the admin, or of the option endpoint."""
-    if not endpoints:
-        return endpoints
-    from ...urls.discovery.protections import protections_of
-    from ...urls.discovery.views import views_in_use
-
-    routed = {f"{name}:{method}" for each in protections_of(views_in_use()) for name, method in each.endpoints}
+    routed = load_hook(ROUTED_ENDPOINTS)() if endpoints else ()
     return {each for each in endpoints if unquote(each) not in routed}

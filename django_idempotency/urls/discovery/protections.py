@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ...conf import current
 from ...core.policy import IdempotencyPolicy, ResolvedPolicy
 from . import plain
-from .views import Protection, ViewInUse
+from .views import Protection, ViewInUse, views_in_use
 
 
 def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
@@ -26,6 +26,10 @@ def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
             if not is_duplicate:
                 known.append(each)
     return list(chain.from_iterable(protections.values()))
+
+
+def list_routed_endpoints() -> set[str]:
+    return {f"{name}:{method}" for each in protections_of(views_in_use()) for name, method in each.endpoints}
 
 
 def drf_inspection() -> ModuleType | None:

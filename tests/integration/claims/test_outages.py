@@ -45,7 +45,8 @@ def begin(settings):
         settings.IDEMPOTENCY = {"DATABASES": ["default", alias]}
         request = KeyedRequest("auth.user:5 charge:POST", key, Content(method="POST", principal="", body=EmptyBody()))
         policy = IdempotencyPolicy(using=alias, mode=mode, max_wait=timedelta(seconds=0.1))
-        return claim_key(request, current().resolve(policy), AtomicRequests(dict(atomic_requests), None))
+        blocks = {alias: [block] for alias, block in dict(atomic_requests).items()}
+        return claim_key(request, current().resolve(policy), AtomicRequests(blocks, None))
 
     return begin
 
