@@ -1,22 +1,22 @@
 # Each function `part_NAME` is a part of .ci/run, and a job on GitHub. It runs in a subshell of its own.
 # Tests on a server wait for locks and for other processes, so three processes (-n3) share two cores.
 
-# Some parts repeat `thorough` on another database or version. Without --all, they run only what that can change, and
-# the upgrade cases run once for each database: on PostgreSQL, in `thorough`.
+# Without --all, a run is narrowed to what guards money: see tests/support/repository/tiers.py.
 if $everything; then
     THOROUGH=(--tier=thorough --cov)
-    REPEATED=(-q --tier=wide)
-    UPGRADES_AGAIN=()
+    ON_MARIADB=(--tier=wide)
+    ON_SQLITE=(--tier=wide)
 else
     THOROUGH=(--tier=thorough --narrow=wide)
-    REPEATED=(-q --tier=wide --narrow=quick)
-    UPGRADES_AGAIN=(--ignore=tests/releases/upgrade)
+    ON_MARIADB=(--tier=wide --narrow=quick)
+    ON_SQLITE=(--tier=quick)
+    export VISITS=1 # The seeds of the recipes' ledger.
 fi
 
 # For the parts that differ from `thorough` mainly in their database. The unit tests and the pickles need none, and the
 # rehearsed project has its own.
 DATABASE_TESTS=(
-    "${REPEATED[@]}" --ignore=tests/unit
+    -q --ignore=tests/unit
     --ignore=tests/releases/upgrade/test_pickles.py --ignore=tests/integration/testing/test_rehearsal.py
 )
 
@@ -30,6 +30,13 @@ OWN_DATABASE=(
 part_readme() {
     command=$(grep -m 1 -E '^python3 .* -m pytest$' README.md)
     IDEMPOTENCY_POSTGRES=15 bash -c "$command"
+}
+
+# The same tier with the newest Django. Only this tier runs the scenarios with plain statements, as a default project does.
+part_newest() {
+    install_project
+    install_python 3.14
+    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61 -- -q
 }
 
 # The linters, the public API, the documentation and the built package.
@@ -55,16 +62,18 @@ part_other_packages() { # only with --all
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
-# Without --all, beyond the tier `wide` only the core, and the tests that tests.programs.protections relies on.
+# Without --all, beyond the tier `wide` only what guards money.
 part_thorough() {
     install_project
     install_python 3.14
     install_clusters
-    install_galera
     install_browser
-    install_promtool
-    install_packages gettext
     start_brokers
+    if $everything; then
+        install_galera
+        install_promtool
+        install_packages gettext
+    fi
     IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" "${THOROUGH[@]}"
 }
 
@@ -73,38 +82,41 @@ part_thorough() {
 part_plain() { # only with --all
     install_project
     install_python 3.14
-    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "$(durations)" "${DATABASE_TESTS[@]}" \
-        --ignore=tests/releases/upgrade
+    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "$(durations)" --tier=wide \
+        "${DATABASE_TESTS[@]}" --ignore=tests/releases/upgrade
 }
 
 part_sqlite() {
     install_project
     DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" \
-        .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
+        .venv/bin/python -m pytest -n3 "$(durations)" "${ON_SQLITE[@]}" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
 }
 
 part_mariadb() {
     install_project
     install_mysql_driver
-    install_clusters
-    install_galera
+    install_packages mariadb-server
     start_mariadb
-    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
-    .venv/bin/python -m pytest -q -n0 --tier=thorough tests/acceptance/clusters/test_galera.py
+    .venv/bin/python -m pytest -n3 "$(durations)" "${ON_MARIADB[@]}" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
+    if $everything; then
+        install_clusters
+        install_galera
+        .venv/bin/python -m pytest -q -n0 --tier=thorough tests/acceptance/clusters/test_galera.py
+    fi
 }
 
-part_mysql() {
+part_mysql() { # only with --all
     install_project
     install_mysql_driver
     start_mysql 8.4
-    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
+    .venv/bin/python -m pytest -n3 "$(durations)" --tier=wide "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
 }
 
 # The oldest supported Python and packages, with Django 5.2. Format 1 runs every migration, so formats 4 to 7 would only
 # repeat a part of that, and `thorough` opens them on PostgreSQL.
-part_oldest() {
+part_oldest() { # only with --all
     install_project
     install_python 3.10
-    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -n3 "$(durations)" "${REPEATED[@]}" "${UPGRADES_AGAIN[@]}" \
+    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -n3 "$(durations)" -q --tier=wide \
         -k "not (from_format_4 or from_format_5 or from_format_6 or from_format_7)"
 }

@@ -337,13 +337,13 @@ def _is_renewed(credential: Any) -> bool:
 _OF_RENEWED = ("session_key", "payload", "claims")
 
 # Some issuers pad the parts, and some projects keep "Bearer".
-_WEB_TOKEN = re.compile(r"(\w+ )?(?P<header>[\w=-]+)(\.[\w=-]*){2,4}")
+_JWT = r"(\w+ )?(?P<header>[\w=-]+)(\.[\w=-]*){2,4}"
 
 
 def _is_web_token(text: str) -> bool:
     """The header of a web token names an algorithm (RFC 7515). API keys can have dots too."""
     with suppress(ValueError):
-        if found := _WEB_TOKEN.fullmatch(text):
+        if found := re.fullmatch(_JWT, text):
             header = urlsafe_b64decode(f"{found['header']}==")
             return header.lstrip().startswith(b"{") and b'"alg"' in header
     return False

@@ -27,7 +27,7 @@ from example_project.demo.postgres import ON_SQLITE
 from tests.programs.protections import NOTICED_LATER
 from tests.support.databases import claim_paths
 from tests.support.databases.vendors import DATABASE
-from tests.support.repository.tiers import DATABASE_PATHS, TIERS
+from tests.support.repository.tiers import DATABASE_PATHS, SAMPLES, TIERS
 
 pytest_plugins = [
     "tests.fixtures.callers",
@@ -59,7 +59,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--tier", choices=TIERS, help="how much to test: quick by default, wide for the paths that you name"
     )
     parser.addoption(
-        "--narrow", choices=TIERS, help="beyond this tier, test only the core: what a database or a version can change"
+        "--narrow", choices=TIERS, help="beyond this tier, test only what guards money, and no upgrade but the latest"
     )
 
 
@@ -150,7 +150,8 @@ def is_in_narrow_run(item: pytest.Item) -> bool:
     is_later = tier_of(item.path.parent) in later or any(item.get_closest_marker(tier) for tier in later)
     is_listed = any(item.path.is_relative_to(item.config.rootpath / path) for path in DATABASE_PATHS)
     guards_protection = any(item.name.startswith(test.name) for test in NOTICED_LATER.values())
-    return not is_later or is_listed or guards_protection or item.get_closest_marker("mariadb") is not None
+    is_sample = item.nodeid.startswith(SAMPLES)
+    return not is_later or is_listed or guards_protection or is_sample or item.get_closest_marker("mariadb") is not None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -81,7 +81,7 @@ class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
         return earlier.detail in ("", self.detail)
 
 
-_STORED = re.compile(r"\[(?P<cause>[a-z_]+):(?P<detail>\w*)\] (?P<text>.*)", re.DOTALL)
+_STORED = r"(?s)\[(?P<cause>[a-z_]+):(?P<detail>\w*)\] (?P<text>.*)"
 
 
 def prefix_of(cause: Cause) -> str:
@@ -117,7 +117,7 @@ def read_killed_sweeps(stored: str | None) -> int:
 
 
 def _parse(stored: str) -> Reason:
-    parts = _STORED.fullmatch(stored)
+    parts = re.fullmatch(_STORED, stored)
     if parts is None:
         return _read_old_reason(stored)
     try:

@@ -13,7 +13,7 @@ from urllib.parse import quote
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, section 5.6.2
 
 # Control characters but the tab (RFC 9110, section 5.5), surrogates, and what Django would turn into a line break.
-_UNSENDABLE = re.compile(r"[\0-\x08\n-\x1f\x7f\ud800-\udfff\u2028\u2029]")
+_UNSENDABLE = r"[\0-\x08\n-\x1f\x7f\ud800-\udfff\u2028\u2029]"
 
 NEVER_REPLAYED = frozenset(
     {
@@ -70,9 +70,11 @@ def is_header_name(name: str) -> bool:
 
 def make_sendable(value: str) -> str:
     """Return the value of a header without white space around it, and percent-encode what a server would refuse."""
+    if value.isprintable():
+        return value.strip(" ")
     if "\x85" in value and max(value) > "\xff":  # In Latin-1, it is sent as a byte. Otherwise it breaks the line too.
         value = value.replace("\x85", quote("\x85"))
-    return _UNSENDABLE.sub(lambda found: quote(found[0], errors="surrogatepass"), value.strip(" \t"))
+    return re.sub(_UNSENDABLE, lambda found: quote(found[0], errors="surrogatepass"), value.strip(" \t"))
 
 
 @lru_cache(maxsize=1024)

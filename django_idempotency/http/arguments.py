@@ -40,7 +40,7 @@ def as_text(value: Any) -> str:
     """
     text = str(value)
     cls = value.__class__  # Not type(), which shows the proxy of a lazy object.
-    if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
+    if cls.__str__ is not object.__str__ or not re.search(_MEMORY_ADDRESS, text):
         return text
     if is_dataclass(value):  # What looks like a memory address may be a string that the client sent.
         return as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
@@ -117,7 +117,7 @@ def _join(texts: Iterable[str]) -> str:
     return "[" + "".join([f"{len(text)}:{text}" for text in texts]) + "]"
 
 
-_MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+\b")  # in the text of an object without a __str__
+_MEMORY_ADDRESS = r" at 0x[0-9a-fA-F]+\b"  # in the text of an object without a __str__
 
 
 def _importable_name(value: Any) -> str | None:

@@ -15,7 +15,7 @@ from ..core.headers import PACKED_HEADERS
 _LARGEST_UNPACKED = 1024 * 1024
 """A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
 
-_NO_WEIGHT = re.compile(r"\s*q=0(\.0*)?\s*", re.IGNORECASE)
+_NO_WEIGHT = r"(?i)\s*q=0(\.0*)?\s*"
 
 
 def fit_coding(response: HttpResponse, request: HttpRequest) -> None:
@@ -50,7 +50,7 @@ def _is_accepted(coding: str, accept_encoding: str) -> bool:
     accepted = {}
     for member in accept_encoding.split(","):
         name, _, weight = member.partition(";")
-        accepted[_normalize(name)] = not _NO_WEIGHT.fullmatch(weight)
+        accepted[_normalize(name)] = not re.fullmatch(_NO_WEIGHT, weight)
     return accepted.get(coding, accepted.get("*", False))
 
 

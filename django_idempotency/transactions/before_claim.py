@@ -20,6 +20,7 @@ from ..core.contexts import contextmanager
 from ..core.policy import SAFE_METHODS
 from ..internals.django import db
 from .state import is_begun
+from .statements import adds_user, is_plain_read
 
 _SAVES = ("INSERT INTO ", "UPDATE ", "DELETE FROM ", "SAVEPOINT ", "RELEASE SAVEPOINT ", "ROLLBACK TO SAVEPOINT ")
 
@@ -52,8 +53,6 @@ class _Watcher(db.TransparentWrapper):
 
 
 def _classify(connection: BaseDatabaseWrapper, sql: str) -> Work:
-    from .statements import adds_user, is_plain_read  # A worker without ATOMIC_REQUESTS starts faster without them.
-
     if sql.startswith(_SAVES):
         return Work.NEW_USER if adds_user(sql, connection.ops.quote_name) else Work.SAVES
     # django-tenants sets its schema again in each transaction.

@@ -13,16 +13,13 @@ from typing import Any
 from ..internals.psycopg import as_text
 from .own_sql import ONLY_LOCAL_SETTINGS
 
-_CHANGE = re.compile(
-    r"""
+_CHANGE = r"""(?isx)
     \b SET \s+ LOCAL \s+ (?P<by_set> [\w."]+ )
     | \b set_config "? \s* \( \s*
         (?P<by_function> '[\w.]+' (?: \s* \|\| \s* '[\w.]+' )* ) (?: ::\w+ )? \s* ,  # such as 'app.' || 'tenant'
         (?: '[^']*' | [^'] )*? , \s*
         '?(?P<is_local> true | false | t | f )'? (?: ::\w+ )? \s* \)
-    """,
-    re.IGNORECASE | re.DOTALL | re.VERBOSE,
-)
+    """
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
@@ -39,7 +36,7 @@ def find_changed(connection: Any, sql: Any, params: Any) -> Iterator[str]:
         return
     from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
 
-    for by_set, by_function, is_local in _CHANGE.findall(ClientCursor(connection.connection).mogrify(text, params)):
+    for by_set, by_function, is_local in re.findall(_CHANGE, ClientCursor(connection.connection).mogrify(text, params)):
         if by_set or is_local[0] in "tT":
             name = re.sub(r"[^\w.]", "", by_set or by_function).lower()
             yield _NAMES.get(name, name)

@@ -12,43 +12,36 @@ from django.conf import settings
 from django.core.signals import setting_changed
 from django.dispatch import receiver
 
-_COMMENT = re.compile(r"/\*(?!M?!).*?\*/|^\s*--.*?$", re.DOTALL | re.MULTILINE)  # MariaDB runs what is in /*! */.
+# Not compiled ahead, which would slow down the start of each worker. The writes of the ORM need none of them.
+_COMMENT = r"(?sm)/\*(?!M?!).*?\*/|^\s*--.*?$"  # MariaDB runs what is in /*! */.
 
-_NAME_OR_TEXT = re.compile(
-    r"""
+_NAME_OR_TEXT = r"""(?sx)
     (?P<kept> "[^"]*" | `[^`]*` | /\*.*?\*/ )  # An apostrophe in a quoted name or in a comment opens no literal.
     | '[^']*'
     | --[^\n]*
-    """,
-    re.DOTALL | re.VERBOSE,
-)
+    """
 
-_DEPENDS_ON_DIALECT = re.compile(r"[\\$#]|--\S")
+_DEPENDS_ON_DIALECT = r"[\\$#]|--\S"
 """Escapes, dollar quotes and comments that only some databases have. With these, the end of a literal is in doubt."""
 
-_SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK\s+TO\s+)?SAVEPOINT\s+(?P<name>\S+)", re.IGNORECASE)
+_SAVEPOINT = r"(?i)(?P<rollback>ROLLBACK\s+TO\s+)?SAVEPOINT\s+(?P<name>\S+)"
 
-_WRITE = re.compile(
-    r"""
+_WRITE = r"""(?ix)
     (INSERT \s+ (OR \s+)? (IGNORE \s+)? INTO | UPDATE | DELETE \s+ FROM)
     \s+ ([`"]? \w+ [`"]? \.)? [`"]? (?P<table>\w+)
-    """,
-    re.IGNORECASE | re.VERBOSE,
-)
+    """
 
-_READ = re.compile(
-    r"[(\s]*(SELECT|WITH|VALUES|TABLE|EXPLAIN|SHOW|SET(?!\s+STATEMENT)|RESET|RELEASE|LOCK|PRAGMA|BEGIN|COMMIT)\b",
-    re.IGNORECASE,
-)
+_READ = r"""(?ix)
+    [(\s]* (SELECT|WITH|VALUES|TABLE|EXPLAIN|SHOW|SET(?!\s+STATEMENT)|RESET|RELEASE|LOCK|PRAGMA|BEGIN|COMMIT) \b
+    """
 
-_WRITE_IN_READ = re.compile(
-    r"""(?<!FOR\s) (?<!KEY\s) (?<!["`]) \b (INSERT | UPDATE | DELETE | MERGE | REPLACE \s+ INTO | pg_notify) \b""",
-    re.IGNORECASE | re.VERBOSE,
-)
+_WRITE_IN_READ = r"""(?ix)
+    (?<!FOR\s) (?<!KEY\s) (?<!["`]) \b (INSERT | UPDATE | DELETE | MERGE | REPLACE \s+ INTO | pg_notify) \b
+    """
 
-_CALL = re.compile(r"""(\w+)[`"]?\s*\(""")
+_CALL = r"""(\w+)[`"]?\s*\("""
 
-_MORE_THAN_READING = re.compile(r"[;@]|\b(INTO|FOR\s+(UPDATE|SHARE|NO|KEY)|LOCK\s+IN)\b", re.IGNORECASE)
+_MORE_THAN_READING = r"(?i)[;@]|\b(INTO|FOR\s+(UPDATE|SHARE|NO|KEY)|LOCK\s+IN)\b"
 
 _PLAIN_CALLS = frozenset(
     "select distinct from join on where and or not in any exists when then else by having union as cast coalesce count "  # noqa: SIM905
@@ -85,12 +78,12 @@ class Update(NamedTuple):
 
 def split(sql: str) -> list[str]:
     """Return the statements without their comments. A semicolon in a literal leaves parts that count as writes."""
-    statements = (each.strip() for each in _COMMENT.sub(" ", sql).split(";"))
+    statements = (each.strip() for each in re.sub(_COMMENT, " ", sql).split(";"))
     return [each for each in statements if each]
 
 
 def read_savepoint(statement: str) -> Savepoint | None:
-    found = _SAVEPOINT.match(statement)
+    found = re.match(_SAVEPOINT, statement)
     return Savepoint(found["name"], bool(found["rollback"])) if found else None
 
 
@@ -126,35 +119,35 @@ def find_all_tables(sql: str) -> set[str]:
 
 def _remove_literals(sql: str) -> str:
     """Also remove the comments at the ends of lines, so that a read with ``note = 'update'`` stays a read."""
-    if _DEPENDS_ON_DIALECT.search(sql):
+    if re.search(_DEPENDS_ON_DIALECT, sql):
         return sql
-    return _NAME_OR_TEXT.sub(lambda found: found["kept"] or " ", sql)
+    return re.sub(_NAME_OR_TEXT, lambda found: found["kept"] or " ", sql)
 
 
 def find_tables(statement: str) -> Iterator[str]:
     """Yield the tables that a statement may write to, apart from those of triggers and stored functions."""
-    if not _READ.match(statement):
+    if not re.match(_READ, statement):
         yield _find_table(statement, 0)
         return
-    for keyword in _WRITE_IN_READ.finditer(statement):
+    for keyword in re.finditer(_WRITE_IN_READ, statement):
         yield _find_table(statement, keyword.start())
 
 
 def _find_table(statement: str, position: int) -> str:
-    write = _WRITE.match(statement, position)
+    write = re.match(_WRITE, statement[position:])
     return write["table"] if write else ANY_TABLE
 
 
 def is_plain_write(statement: str) -> bool:
     """Return whether the driver's count of rows says if the statement has changed any."""
     # SQLite counts the rows of a statement with RETURNING only when they are read.
-    return bool(_WRITE.match(statement)) and "RETURNING" not in statement.upper()
+    return bool(re.match(_WRITE, statement)) and "RETURNING" not in statement.upper()
 
 
 @lru_cache(maxsize=256)
 def is_plain_read(sql: str) -> bool:
     """Return whether this is a SELECT that takes no lock, and changes neither a row nor a setting."""
-    if not sql.lstrip("( \n").upper().startswith("SELECT") or _MORE_THAN_READING.search(sql):
+    if not sql.lstrip("( \n").upper().startswith("SELECT") or re.search(_MORE_THAN_READING, sql):
         return False
     return _PLAIN_CALLS.issuperset(find_called_names(sql))
 
@@ -167,7 +160,7 @@ def adds_user(sql: str, quote_name: Callable[[str], str]) -> bool:
 
 def find_called_names(statement: str) -> list[str]:
     """Return each word in front of a parenthesis, since any of them may be a stored function."""
-    return _CALL.findall(statement.lower())
+    return re.findall(_CALL, statement.lower())
 
 
 def is_bookkeeping(table: str) -> bool:

@@ -10,7 +10,7 @@ import pytest
 from tests.programs.protections import EXPECTED_IN, NOTICED_LATER, PROTECTIONS
 from tests.support.databases import claim_paths
 from tests.support.repository.releases import ROOT
-from tests.support.repository.tiers import DATABASE_PATHS
+from tests.support.repository.tiers import DATABASE_PATHS, SAMPLES
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(sys.platform != "linux", reason="needs the Bash of Linux")]
 
@@ -103,19 +103,20 @@ def test_only_the_shorter_run_narrows_the_tier_thorough(scripts):
     assert read_options(scripts, "thorough", everything=True) == ["-q", "-n3", "--tier=thorough", "--cov"]
 
 
-def test_the_shorter_run_keeps_each_test_that_notices_a_missing_protection():
+def test_the_shorter_run_keeps_each_test_that_notices_a_missing_protection_and_each_sample():
     pytest.importorskip("stripe", reason="needs the extra test-thorough")
-    files = {test.file for test in NOTICED_LATER.values()}
+    files = {test.file for test in NOTICED_LATER.values()} | {each.partition("::")[0] for each in SAMPLES}
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--tier=thorough", "--narrow=wide", *files]
     collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert [test.name for test in NOTICED_LATER.values() if test.name not in collected] == []
+    assert [each for each in SAMPLES if each not in collected] == []
     assert "deselected" in collected
 
 
 @pytest.mark.parametrize("part", ["plain", "oldest"])
-def test_only_the_shorter_run_narrows_the_tier_wide(scripts, part):
-    assert {"--tier=wide", "--narrow=quick"} <= set(read_options(scripts, part, everything=False))
-    assert {"--tier=wide", "--narrow=quick"} & set(read_options(scripts, part, everything=True)) == {"--tier=wide"}
+def test_other_versions_get_the_whole_tier_wide(scripts, part):
+    options = read_options(scripts, part, everything=True)
+    assert [each for each in options if each.startswith(("--tier", "--narrow"))] == ["--tier=wide"]
 
 
 def test_each_folder_of_the_narrow_run_has_tests():

@@ -166,23 +166,24 @@ def observe(connection: Any, on_entry: Callable[[], None], on_failed_write: Call
     connection.atomic_blocks = blocks = _Blocks(connection.atomic_blocks)
     blocks.on_entry = on_entry
     connection.idempotency_on_failed_write = on_failed_write
-    connection.__class__ = _report_failed_writes(connection.__class__)
+    _report_failed_writes()
 
 
 def stop_observing(connection: Any) -> None:
-    connection.__class__ = type(connection).__base__
     connection.atomic_blocks = [*connection.atomic_blocks]
     del connection.idempotency_on_failed_write
 
 
 @cache
-def _report_failed_writes(cls: type) -> type:
+def _report_failed_writes() -> None:
+    """Patch the base class for good. Changing the class of a connection would slow down each look-up on it."""
+
     def read(connection: Any) -> Any:
         return vars(connection)["rollback_exc"]
 
     def write(connection: Any, error: BaseException | None) -> None:
         vars(connection)["rollback_exc"] = error
-        if error is not None and (report := vars(connection).get("idempotency_on_failed_write")):  # A copy has none.
+        if error is not None and (report := vars(connection).get("idempotency_on_failed_write")):
             report(error)
 
-    return type(cls.__name__, (cls,), {"__module__": cls.__module__, "rollback_exc": property(read, write)})
+    BaseDatabaseWrapper.rollback_exc = property(read, write)  # type: ignore[attr-defined]

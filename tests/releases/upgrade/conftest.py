@@ -37,6 +37,8 @@ def release(folder, request):
         if number in (1, 2, 3) and is_mysql(request.config):
             pytest.skip("formats 1 to 3 did not support MySQL")
         commit = {**FORMATS, **RELEASES, "latest": LATEST_RELEASE}[number]
+        if commit != LATEST_RELEASE and request.config.getoption("narrow"):
+            pytest.skip("a narrow run upgrades only from the latest release")
         try:
             return export(commit, folder / f"format-{number}")
         except RuntimeError as error:

@@ -22,3 +22,15 @@ DATABASE_PATHS = (
     "tests/releases",
 )
 """What another database or another version of a package is most likely to change. ``--narrow`` keeps these."""
+
+_QUEUES = (
+    "tests/packages/extras/test_other_queues.py::test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row"
+)
+
+SAMPLES = (
+    *(f"{_QUEUES}[{queue}]" for queue in ("huey", "q", "rq", "dramatiq")),
+    "tests/acceptance/celery/test_deferred_tasks.py::test_a_kill_at_any_point_runs_no_task_twice_and_loses_none_unlisted[redis]",
+    "tests/packages/extras/test_paid_once.py::test_money_moves_once_whatever_a_visitor_presses",
+    "tests/acceptance/browser/test_on_call.py::test_a_result_is_shown_before_it_is_booked_and_its_error_is_named",
+)
+"""``--narrow`` also keeps the tests whose ids begin so: a worker of each queue, the recipes' ledger, and a decision."""
