@@ -195,7 +195,10 @@ class StagedTask(models.Model):
     failures = models.IntegerField(default=0)
     last_error = models.TextField(default="")
     expected_at = models.DateTimeField(null=True)
-    """From when on a worker could run its message, or its latest retry. ``None`` if it is not sent."""
+    """From when on a worker could run its message, or its latest retry. ``None`` if it is not sent.
+
+    A deferred message has one only if a person has chosen to send it again.
+    """
     resend_at = models.DateTimeField(null=True)
     """When its message counts as lost. ``None`` if it is not sent, or has failed for good."""
     record_id = models.UUIDField(null=True)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from django.db.models import Case, F, Q, Value, When
+from django.db.models.functions import Coalesce
 
 from ..internals.django.querysets import delete_without_signals
 from ..storage.base import first_never
@@ -37,7 +38,8 @@ def count_given_up(alias: str) -> int:
 def hand_to_sweeper(alias: str, task_id: UUID, failures: int) -> bool:
     """Make the task due. Return ``False`` if it is not as the person has seen it."""
     unsent = Case(When(kind=TAKEN, then=Value(DEFERRED)), default=F("kind"))  # A sweeper gives a taken row up again.
-    return bool(_select_as_seen(alias, task_id, failures).update(kind=unsent, due_at=Now(), last_error=""))
+    seen = _select_as_seen(alias, task_id, failures)
+    return bool(seen.update(kind=unsent, due_at=Now(), last_error="", expected_at=Coalesce("expected_at", "staged_at")))
 
 
 def delete(alias: str, task_id: UUID, failures: int) -> bool:

@@ -73,7 +73,7 @@ def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
     elif connection.vendor == "postgresql":
         values = [{name: getattr(row, name) for name in ("id", "kind", "name", "message", "record_id")} for row in rows]
         with connection.cursor() as cursor:
-            cursor.execute(_ADD, [json.encode(values).decode()])
+            cursor.execute(_ADD, [json.encode(values, enc_hook=str).decode()])
             primaries[connection] = cursor.fetchone()[0]
         return
     for row in rows:
@@ -90,13 +90,14 @@ def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
     tasks = StagedTask.objects.using(alias).exclude(name__in=without).filter(due_at__lte=Now())
     tasks = tasks.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
     with transaction.atomic(using=alias):
-        rows: list[StagedTask] = list(tasks.select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
+        # Not by due_at, which each sweep during an outage changes. A later call could then be in an earlier batch.
+        rows: list[StagedTask] = list(tasks.select_for_update(skip_locked=True).order_by("staged_at", "pk")[:BATCH])
         _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
     if rows and is_flat(alias):
         _ask_coordinator(alias)
     elif rows:
         primaries[connection] = vars(rows[0])["primary"]
-    return sorted(rows, key=lambda row: (row.staged_at, row.pk))
+    return rows
 
 
 def take_own(alias: str, row: StagedTask) -> bool:

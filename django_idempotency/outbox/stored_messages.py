@@ -17,6 +17,8 @@ from .queues.packing import unpack
 def read_message(row: StagedTask) -> Message | UnbuiltMessage | DeferredMessage:
     schemas, packed = decode_message(row)
     message = unpack(row.kind, row.name, packed, str(row.pk))
+    if isinstance(message, DeferredMessage) and row.expected_at is not None:
+        return replace(message, prepare=message.prepare_again)
     if not isinstance(message, Message):
         return message
     return replace(message, send=partial(call_in_schemas, schemas, message.send))

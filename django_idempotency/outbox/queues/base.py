@@ -66,6 +66,8 @@ class DeferredMessage:
     """Whether ``@once`` would recognise a second delivery."""
     prepare: Callable[[], object] = lambda: None
     """Called just before ``send``, but in the thread of the request."""
+    prepare_again: Callable[[], object] = lambda: None
+    """Called instead if a person has chosen to send it again."""
 
 
 @dataclass(frozen=True)

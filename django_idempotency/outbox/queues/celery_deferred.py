@@ -181,15 +181,16 @@ def _read_message(app: Any, content: dict[str, Any]) -> DeferredMessage:
 
 def _read_locking_call(task: Any, content: dict[str, Any]) -> DeferredMessage:
     publications: list[Publication] = []
+    locking_class = import_string(content["class"])  # A subclass has run at the call.
+    build = partial(_build_unless_duplicate, task, content)
+
+    def take_or_pass_lock() -> None:
+        """The lock may be that of the attempt that was given up. The worker frees it after this message."""
+        publications[:] = build(partial(locking_class.apply_async, task))
+        publications[:] = publications or build(super(locking_class, task).apply_async)
 
     def take_lock() -> None:
-        apply_async = partial(import_string(content["class"]).apply_async, task)  # A subclass has run at the call.
-        try:
-            with in_schemas(content["schemas"]):
-                publications.extend(capture(task, *read_call(task, content), apply_async=apply_async))
-        except Exception as error:
-            if type(error).__name__ not in ("AlreadyQueued", "DuplicateTaskError"):
-                raise
+        publications[:] = build(partial(locking_class.apply_async, task))
         # Otherwise, whoever has got our id would wait for ever. An id of the caller may be that of the queued task.
         if not publications and not content.get("is_id_given"):
             with suppress(Exception):  # "rpc://" cannot. Another attempt could find no lock, and send the duplicate.
@@ -203,7 +204,19 @@ def _read_locking_call(task: Any, content: dict[str, Any]) -> DeferredMessage:
             raise MayBeSent from error  # Another attempt would be dropped because of the lock, and nobody would know.
 
     connect = partial(celery_brokers.require_connection, task.app)
-    return DeferredMessage(connect, send, task.app, content["task_id"], prepare=take_lock)
+    return DeferredMessage(
+        connect, send, task.app, content["task_id"], prepare=take_lock, prepare_again=take_or_pass_lock
+    )
+
+
+def _build_unless_duplicate(task: Any, content: dict[str, Any], apply_async: Callable[..., Any]) -> list[Publication]:
+    try:
+        with in_schemas(content["schemas"]):
+            return capture(task, *read_call(task, content), apply_async=apply_async)
+    except Exception as error:
+        if type(error).__name__ not in ("AlreadyQueued", "DuplicateTaskError"):
+            raise
+        return []
 
 
 def _name_broker(connection: Any) -> list[Any]:

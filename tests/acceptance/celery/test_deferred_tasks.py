@@ -17,6 +17,7 @@ from kombu import Connection, Queue
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import dispatching
+from django_idempotency.outbox.given_up_tasks import hand_to_sweeper
 from django_idempotency.outbox.threads import is_hanging
 from example_project.payments.models import Transfer
 from tests.support.payments import invoices
@@ -122,6 +123,16 @@ def test_celery_singleton_and_celery_once_drop_a_duplicate_after_the_commit_and_
     assert StagedTask.objects.count() == 4
     sweep_and_drain(broker, start_locking_worker(start))
     assert ([invoices.written(order) for order in range(4)], StagedTask.objects.count()) == ([1] * 4, 0)
+
+
+@pytest.mark.parametrize("broker", ["redis"], indirect=True)
+def test_a_call_that_a_person_sends_again_passes_the_lock_of_its_first_attempt(start, broker, web_worker):
+    assert run(web_worker("call_once", 0, kill_at="before_hooks", module=LOCKING)) == -signal.SIGKILL
+    assert run(web_worker("take_locks_and_give_up", 0, module=LOCKING)) == 0
+    for row in StagedTask.objects.all():
+        assert hand_to_sweeper("default", row.pk, row.failures)
+    sweep_and_drain(broker, start_locking_worker(start))
+    assert ([invoices.written(order) for order in range(2)], StagedTask.objects.count()) == ([1, 1], 0)
 
 
 @pytest.mark.parametrize("broker", ["redis"], indirect=True)

@@ -3,6 +3,7 @@
 from contextlib import suppress
 from datetime import timedelta
 from itertools import count
+from uuid import UUID
 
 import pytest
 from celery import current_app
@@ -11,7 +12,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import Unroutable, celery_brokers, sending, stage
+from django_idempotency.outbox import Unroutable, celery_brokers, sending, stage, staged_tasks
 from django_idempotency.outbox.commit_hooks import TaskHook, find_dispatcher
 from django_idempotency.outbox.dispatching import Dispatcher
 from django_idempotency.outbox.errors import BrokerUnreachable
@@ -301,3 +302,16 @@ def test_a_kill_at_each_point_repeats_no_deferred_task_and_leaves_at_most_one_in
         if has_survived:
             break
     assert point >= 8
+
+
+class Name(str):
+    __slots__ = ()
+
+
+def test_the_calls_keep_their_order_across_batches_although_sweeps_have_failed(monkeypatch):
+    monkeypatch.setattr(staged_tasks, "BATCH", 2)
+    rows = [StagedTask(id=UUID(int=n), kind="celery-held", name=Name("step"), message=b"") for n in range(5)]
+    staged_tasks.add("default", rows)
+    let_time_pass()
+    staged_tasks.give_back("default", staged_tasks.take_due("default"))
+    assert [row.pk.int for _ in range(3) for row in staged_tasks.take_due("default")] == [0, 1, 2, 3, 4]

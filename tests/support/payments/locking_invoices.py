@@ -7,6 +7,11 @@ from celery_once import QueueOnce
 from celery_singleton import Singleton
 from kombu import Exchange, Queue
 
+from django_idempotency.models import StagedTask
+from django_idempotency.outbox.queues.base import TAKEN
+from django_idempotency.outbox.sent_tasks import give_up
+from django_idempotency.outbox.stored_messages import read_message
+
 from . import invoices
 from .deferred_invoices import post
 
@@ -38,6 +43,18 @@ def _call_both(order, *, graceful):
 def fail_and_retry(order):
     for status in 500, 201:
         post(order, lambda: _call_both(order, graceful=True), status=status)
+
+
+def call_once(order):
+    post(order, lambda: _call_both(order, graceful=False))
+
+
+def take_locks_and_give_up(_order):
+    """Leave each waiting call as a sender does that is killed between its lock and its message."""
+    for row in StagedTask.objects.all():
+        read_message(row).prepare()
+    StagedTask.objects.update(kind=TAKEN)
+    give_up(StagedTask.objects.all(), "It may have been sent.")
 
 
 def call_twice(order):
