@@ -17,7 +17,7 @@ from .core.outcome_rules import Decision, OutcomeRules
 from .core.policy import BodyCodec, IdempotencyPolicy, PolicyError
 from .core.states import IdempotencyMode
 
-__version__ = "2.0.0"
+__version__ = "3.0.0"
 
 __all__ = [
     "BodyCodec",

@@ -24,6 +24,8 @@ Today's code writes format 10, which adds:
 - In AT_MOST_ONCE mode, a correction replaces its refusal before the view runs. Format 9 left the claim beside it.
 - A recorded 412 or 428 has the note ``:refused-if``. Format 9 ignores it, so no precondition corrects it there.
 - A task has the id of its request's record, in a new column.
+- A deferred message that a person has chosen to send again has an ``expected_at``, and passes the lock of its task.
+- The counts have rows that mark an endpoint with its project (``core/request_outcomes.py``). Format 9 lists them as 0.
 - A deferred job of RQ names its draft, a message of django-huey its queue, and a call of a Celery task that takes a
   lock may have ``packed_options``. Format 9 cannot read these, and leaves them unsent.
 """

@@ -1,4 +1,4 @@
-"""Run a shop on HAProxy, PgBouncer, Patroni and Celery, through kills and a deployment, all on 127.0.0.1.
+"""Run a shop on HAProxy, PgBouncer, Patroni and Celery, through kills, a deployment and its rollback, all on 127.0.0.1.
 
 Ends with status 1 if an intent is doubled, lost, changed or stuck, or if a fault or the deployment does not happen.
 """
@@ -54,6 +54,11 @@ class Schedule:
         self.shop.start_web(1, "new")
         self.say("both servers are new")
         self.kill_servers()
+        self.disturb(IN_VIEWS + IN_TASKS, until=seconds * 0.7)
+        self.shop.start_sweeper("old")
+        self.shop.start_celery("old")
+        self.shop.start_web(0, "old")
+        self.say("rolled back, but for one server")
         self.disturb(IN_VIEWS + IN_TASKS, until=seconds)
 
     def disturb(self, traps, *, until):
