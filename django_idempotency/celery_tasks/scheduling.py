@@ -1,4 +1,8 @@
-"""Add this package's periodic tasks, its *jobs*, to Celery beat, unless the project has scheduled one of them."""
+"""Add this package's periodic tasks, its *jobs*, to Celery beat, unless the project has scheduled one of them.
+
+With RedBeat, an entry that exists only in Redis does not count as scheduled. With tenant-schemas-celery, each job runs
+once, in the public schema, and serves all tenants.
+"""
 
 import sys
 from collections.abc import Callable

@@ -148,7 +148,8 @@ class RequestTransactions:
     def must_stay_open(self, alias: str) -> bool:  # noqa: ARG002
         """Return whether a claim on ``alias`` must commit apart from the ATOMIC_REQUESTS transactions.
 
-        That is so if they may hold a write, a lock or a setting, which the handler needs.
+        That is so if they may hold a write, a lock or a setting, which the handler needs. It is never so on SQLite and
+        in a ``TestCase``, or if the request has created its user, whose id names the record.
 
         :raises StoreUnavailable: they had to commit all the same, so the handler must wait for the retry.
         """
