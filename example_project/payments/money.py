@@ -1,4 +1,4 @@
-"""Formats amounts for display. The database and the API use minor units, such as cents."""
+"""Amounts as people read and type them. The database and the API use minor units, such as cents."""
 
 from decimal import Decimal
 
@@ -10,8 +10,11 @@ _DECIMALS = {
 }
 
 
+def count_decimals(currency: str) -> int:
+    return _DECIMALS.get(currency, 2)
+
+
 def format_money(minor_units: int, currency: str) -> str:
     """Return ``35.00 EUR`` for 3500 cents."""
-    decimals = _DECIMALS.get(currency, 2)
-    amount = Decimal(minor_units).scaleb(-decimals)
+    amount = Decimal(minor_units).scaleb(-count_decimals(currency))
     return f"{amount} {currency}"

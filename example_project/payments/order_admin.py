@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
 import httpx
@@ -10,6 +11,7 @@ from django.contrib import admin, messages
 from django.contrib.auth import get_user_model
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
+from django.db.models import prefetch_related_objects
 from django.http import HttpRequest, HttpResponse
 from django.shortcuts import get_object_or_404, redirect
 from django.template.response import TemplateResponse
@@ -20,7 +22,7 @@ from django_idempotency import IdempotencyError
 
 from . import gateway, orders
 from .models import Order, Payment
-from .money import format_money
+from .money import count_decimals, format_money
 from .refunds import refund_order, sum_dashboard_refunds
 
 if TYPE_CHECKING:
@@ -34,18 +36,24 @@ MESSAGES = {
     201: (messages.SUCCESS, "The refund was made."),
     202: (messages.WARNING, "The refund has no result yet. Do not make it by hand, because it can still succeed."),
     402: (messages.ERROR, "The refund has failed. You can try again."),
-    409: (messages.WARNING, "Nothing more was refunded: that total is reached, or another refund is unfinished."),
 }
 
 APP = Order._meta.app_label  # noqa: SLF001 - documented by Django
-NAMES = (get_user_model().USERNAME_FIELD, "first_name", "last_name", "email")
+# Only a person's name may match in part. The 17 of one customer is also a part of others' ids and addresses.
+LOOKUPS = {"first_name": "icontains", "last_name": "icontains", "email": "iexact"}
+LOOKUPS[get_user_model().USERNAME_FIELD] = "iexact"
 USER_FIELDS = get_user_model()._meta.fields  # noqa: SLF001 - documented by Django
-OWNER_FIELDS = [f"owner__{field.name}" for field in USER_FIELDS if field.name in NAMES]
+OWNER_FIELDS = [f"owner__{field.name}__{LOOKUPS[field.name]}" for field in USER_FIELDS if field.name in LOOKUPS]
+ORDER_FIELDS = ["id__iexact", "owner__pk__iexact", *OWNER_FIELDS]
+
+
+def format_cents(amount: int) -> str:
+    return format_money(amount, Order.CURRENCY)
 
 
 @admin.display(description="amount", ordering="amount")
 def format_amount(row: Order | Payment) -> str:
-    return format_money(row.amount, Order.CURRENCY)
+    return format_cents(row.amount)
 
 
 def sum_refunds(payment: Payment, status: str) -> int:
@@ -63,7 +71,7 @@ def describe_status(payment: Payment) -> str:
     parts = [payment.status]
     for status, words in (("refunded", "refunded"), ("refunding", "being refunded")):
         if amount := sum_refunds(payment, status):
-            parts.append(f"{format_money(amount, Order.CURRENCY)} {words}")
+            parts.append(f"{format_cents(amount)} {words}")
     return ", ".join(parts)
 
 
@@ -124,26 +132,57 @@ class ChargeForm(ModelForm):
 
 
 class RefundForm(forms.Form):
-    total = forms.IntegerField(min_value=1, label="Refund in total", help_text="In euro cents, with earlier refunds.")
+    # If you change the unit, rename the field, so that the form of an old tab is refused.
+    decimal_total = forms.DecimalField(
+        label=f"Refund in total, in {Order.CURRENCY}",
+        help_text="With earlier refunds.",
+        decimal_places=count_decimals(Order.CURRENCY),
+        widget=forms.TextInput,  # In a field for numbers, a browser may drop the comma of 1,50.
+        error_messages={
+            "required": f"Nothing was refunded. Enter the total in {Order.CURRENCY}.",
+            "invalid": "Enter a number without a comma or a currency, such as 12.50.",
+        },
+    )
 
     def __init__(self, data: Any, payment: Payment) -> None:
         super().__init__(data)
         self.payment = payment
 
-    def clean_total(self) -> int:
-        total: int = self.cleaned_data["total"]
-        if total > self.payment.amount:
-            raise forms.ValidationError(f"Only {self.payment.amount} cents were paid.")
-        return total
+    def clean_decimal_total(self) -> int:
+        """Return the total in cents."""
+        total, factor = self.cleaned_data["decimal_total"], 10 ** count_decimals(Order.CURRENCY)
+        if not 0 < total <= Decimal(self.payment.amount) / factor:
+            raise forms.ValidationError(f"Enter more than 0, and at most {format_amount(self.payment)}, as was paid.")
+        return int(total * factor)
+
+
+def explain_unsent(payment: Payment, total: int, elsewhere: int) -> tuple[int, str]:
+    """Say how the total stands if this click has sent nothing. After a double click, staff see only this message."""
+    asked = f"The total of {format_cents(total)}"
+    refunds = list(payment.refunds.values_list("status", "amount"))  # One query, because a refund may be ending now.
+    missing = total - elsewhere - sum(amount for status, amount in refunds if status == "refunded")
+    refunding = sum(amount for status, amount in refunds if status == "refunding")
+    if missing <= 0:
+        return messages.SUCCESS, f"{asked} is refunded already, so nothing more was sent."
+    if missing <= refunding:
+        return messages.WARNING, f"{asked} is being refunded, and has no result yet. Do not make the refund by hand."
+    return messages.ERROR, f"{asked} is not reached, and nothing was sent. Ask again when no refund is unfinished."
+
+
+class ListAdmin(ModelAdmin):
+    search_help_text = "A customer's name, or a whole username, e-mail address or id."
+
+    class Media:
+        css = {"all": ["payments/lists.css"]}  # noqa: RUF012 - as Django documents it
 
 
 @admin.register(Order)
-class OrderAdmin(ModelAdmin):
-    list_display = (link_to_customer, format_amount, "link_to_payment", "id")  # A telephone shows the first three.
+class OrderAdmin(ListAdmin):
+    list_display = (link_to_customer, format_amount, "link_to_payment", "id")
     list_display_links = ("id",)
     list_select_related = ("owner", "payment")
     fields = readonly_fields = (link_to_customer, format_amount, "link_to_payment")  # type: ignore[assignment]
-    search_fields = ("id", *OWNER_FIELDS)
+    search_fields = ORDER_FIELDS
 
     def get_queryset(self, request: HttpRequest) -> Any:
         return super().get_queryset(request).prefetch_related("payment__refunds")
@@ -157,11 +196,11 @@ class OrderAdmin(ModelAdmin):
 
 
 @admin.register(Payment)
-class PaymentAdmin(ModelAdmin):
+class PaymentAdmin(ListAdmin):
     list_filter = ("status",)
     list_select_related = ("order__owner",)
     raw_id_fields = ("order",)
-    search_fields = ("order__id", "attempt", "charge", "refunds__attempt", *(f"order__{name}" for name in OWNER_FIELDS))
+    search_fields = ("=attempt", "=charge", "=refunds__attempt", *(f"order__{name}" for name in ORDER_FIELDS))
 
     def get_queryset(self, request: HttpRequest) -> Any:
         return super().get_queryset(request).prefetch_related("refunds")
@@ -228,21 +267,27 @@ class PaymentAdmin(ModelAdmin):
 
         form = RefundForm(request.POST or None, payment)
         if not form.is_valid():
+            prefetch_related_objects([payment], "refunds")  # So that all sums are of one moment.
+            refunding = sum_refunds(payment, "refunding")
             context = {
                 "title": f"Refunds of {payment.order}",
                 "form": form,
                 "payment": payment,
-                "elsewhere": in_dashboard,
+                "paid": format_amount(payment),
+                "refunded": format_cents(sum_refunds(payment, "refunded") + in_dashboard),
+                "refunding": refunding and format_cents(refunding),
+                "elsewhere": in_dashboard and format_cents(in_dashboard),
                 "can_refund": can_refund(payment, in_dashboard),
                 "customer": link_to_customer(payment),
                 "links": [link_to(payment.order, "Order"), link_to(payment, "Payment")],
             }
             return TemplateResponse(request, "payments/refund.html", self.admin_site.each_context(request) | context)
 
-        total = form.cleaned_data["total"] - in_dashboard
+        total = form.cleaned_data["decimal_total"]
         try:
-            status = refund_order(order=str(payment.order_id), charge=payment.charge, total=total).status
+            status = refund_order(order=str(payment.order_id), charge=payment.charge, total=total - in_dashboard).status
         except IdempotencyError:  # The sweeper finishes the refund.
             status = 202
-        messages.add_message(request, *MESSAGES[status])
+        level, text = explain_unsent(payment, total, in_dashboard) if status == 409 else MESSAGES[status]
+        messages.add_message(request, level, text)
         return redirect(request.path)

@@ -79,19 +79,12 @@ def test_the_form_asks_again_for_a_result_that_violates_a_constraint(keys, brows
     assert Group.objects.filter(name="ch_free").exists()
 
 
-def look_at(browser, tmp_path, name):
-    for width in (1280, 390):
-        browser.resize(width, 900)
-        browser.picture(tmp_path / f"{name}-{width}.png", height=1000)
-        assert browser.ask("return document.documentElement.scrollWidth") <= width
-
-
 def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_red(keys, browser, tmp_path):
     key = keys["previewed"]
     browser.open(f"{LIST}{key.pk}/resolve/")
     fill_in(browser, status="402", body='{"amount": 2400, "note": "<b>Ann</b>"}', reason="Seen at\nthe bank.")
     pass_preview(browser)
-    look_at(browser, tmp_path, "preview")
+    browser.look(tmp_path, "preview")
     shown = browser.one(".idempotency-preview").text
     assert all(each in shown for each in ("402 Payment Required", '"amount": 2400', "<b>Ann</b>", "didn't go through"))
     assert browser.barriers(".idempotency-decision") == []
@@ -114,7 +107,7 @@ def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_r
         browser.driver.switch_to.window(first_tab)
 
     submit(browser)
-    look_at(browser, tmp_path, "not-saved")
+    browser.look(tmp_path, "not-saved")
     assert "was not saved" in browser.one(".messagelist .error").text
     assert not browser.all(".messagelist .success")
     assert stored_response(now(key)).body == b'{"amount":4201}'
@@ -126,14 +119,14 @@ def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, brow
     browser.open(f"{LIST}{keys['refused'].pk}/succeeded/")
     fill_in(browser, result='{"charge": "ch_1"}', reason="Seen at the bank.")
     pass_preview(browser)
-    look_at(browser, tmp_path, "result")
+    browser.look(tmp_path, "result")
     assert json.loads(browser.one(".idempotency-preview pre").text) == {"charge": "ch_1"}
     assert "went through" in browser.one(".tell").text
     assert not LogEntry.objects.filter(object_id=str(keys["refused"].pk)).exists()
     assert "“id” is missing" in submit(browser)
-    look_at(browser, tmp_path, "error")
+    browser.look(tmp_path, "error")
     browser.open(f"{LIST}{keys['refused'].pk}/failed/")
-    look_at(browser, tmp_path, "failed")
+    browser.look(tmp_path, "failed")
     assert "Leave it empty" in browser.one(".idempotency-decision").text
 
 

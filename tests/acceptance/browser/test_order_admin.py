@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
 from django.conf import settings
 from django.contrib.auth.models import Permission, User
 from django.test import Client
 
+from django_idempotency.models import IdempotencyKey
 from example_project.bookshop import models as bookshop
-from example_project.demo.processor import ProcessorServer
+from example_project.demo.processor import Fault, Planned, ProcessorServer
 from example_project.payments import gateway, orders
 from example_project.payments.models import Order, Payment
 from example_project.storefront import models as storefront
 from tests.support.processes.browser import browsing
 from tests.support.processes.servers import served
+from tests.support.timing.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -102,10 +104,10 @@ def test_no_two_entries_of_the_admin_have_one_name(browser):
 def test_each_page_shows_what_was_refunded_and_offers_a_refund_only_of_the_rest(browser, payment, ann):
     of_payments = ["/admin/payments/payment/", f"/admin/payments/payment/{payment.pk}/change/"]
     of_orders = ["/admin/payments/order/", f"/admin/payments/order/{payment.order_id}/change/"]
-    for total, words, is_left in (("500", "5.00 EUR refunded", True), ("2000", "20.00 EUR refunded", False)):
+    for total, words, is_left in (("5", "5.00 EUR refunded", True), ("20.00", "20.00 EUR refunded", False)):
         browser.open(of_payments[0])
         browser.follow(browser.one(".field-link_to_refund a"))
-        submit(browser, "total", total)
+        submit(browser, "decimal_total", total)
         assert bool(browser.all("[value=Refund]")) == is_left
         for page in of_payments + of_orders:
             browser.open(page)
@@ -131,6 +133,100 @@ def test_no_refund_is_offered_without_the_permission_or_while_one_is_unfinished(
     assert "5.00 EUR being refunded" in read(browser)
 
 
+def open_refund(browser, payment):
+    browser.open(f"/admin/payments/payment/{payment.pk}/refund/")
+
+
+def list_refunded(payment):
+    return [refund["amount"] for refund in gateway.list_refunds(payment.charge)]
+
+
+def click_unseen(browser, total):
+    """Send the first request of a double click, whose response and message the browser drops."""
+    browser.one("[name=decimal_total]").send_keys(total)
+    browser.ask("fetch('', {method: 'POST', body: new FormData(arguments[0])})", browser.one("#content form"))
+
+
+def test_the_refund_form_asks_in_euros_and_refuses_a_comma(browser, payment, tmp_path):
+    open_refund(browser, payment)
+    browser.look(tmp_path, "refund")
+    assert ("Paid: 20.00 EUR" in read(browser), "cents" in read(browser)) == (True, False)
+    submit(browser, "decimal_total", "0,15")
+    browser.look(tmp_path, "comma")
+    assert "without a comma" in browser.one(".errorlist").text
+    submit(browser, "decimal_total", "20.00")
+    assert list_refunded(payment) == [20_00]
+
+
+def test_a_double_click_on_refund_says_that_the_total_is_refunded(browser, payment, tmp_path):
+    open_refund(browser, payment)
+    click_unseen(browser, "5")
+    eventually(lambda: payment.refunded, "the first click is booked")
+    browser.follow()
+    browser.look(tmp_path, "twice")
+    assert "The total of 5.00 EUR is refunded" in browser.one(".messagelist").text
+    assert list_refunded(payment) == [5_00]
+
+
+def test_a_double_click_with_a_slow_processor_says_that_the_total_is_being_refunded(browser, payment, bank, tmp_path):
+    bank.control.plan(Planned(Fault.SLOW, "refund"))
+    open_refund(browser, payment)
+    click_unseen(browser, "5")
+    bank.control.until_held()
+    try:
+        browser.follow()
+    finally:
+        bank.control.resume()
+    browser.look(tmp_path, "slow")
+    assert "The total of 5.00 EUR is being refunded" in browser.one(".messagelist").text
+    assert "Being refunded: 5.00 EUR" in read(browser)
+    eventually(lambda: not IdempotencyKey.objects.filter(state="in_flight").exists(), "the first click ends")
+    assert (payment.refunded, list_refunded(payment)) == (5_00, [5_00])
+
+
+@pytest.mark.parametrize("rows", ["order", "payment"])
+def test_a_search_for_a_customers_number_finds_no_row_of_another(browser, rows):
+    hers = User.objects.create(pk=1717, username="customer1717", last_name="van der Berg")
+    other = User.objects.create(username="customer17170", email="bob1717@example.com")
+    for number, owner in enumerate((hers, other)):
+        order = Order.objects.create(pk=UUID(int=0x17170 + number), owner=owner, amount=20_00)
+        Payment.objects.create(order=order, amount=20_00, attempt=f"key-1717-{number}", charge=f"ch_1717{number}")
+    for typed in ("1717", "Customer1717", "van der Berg", str(UUID(int=0x17170))):
+        browser.open(f"/admin/payments/{rows}/")
+        submit(browser, "q", typed)
+        assert [cell.text for cell in browser.all(".field-link_to_customer")] == ["customer1717"], typed
+
+
+@pytest.mark.parametrize("rows", ["order", "payment"])
+def test_no_column_of_a_list_needs_a_swipe(browser, payment, tmp_path, rows):
+    payment.refunds.create(amount=5_00, status="refunded")
+    browser.open(f"/admin/payments/{rows}/")
+    browser.look(tmp_path, rows)
+    browser.resize(390, 900)
+    assert "5.00 EUR refunded" in browser.one("#result_list").text
+    assert browser.list_hidden("#result_list :is(th, td)") == []
+
+
+def test_a_telephone_does_not_shrink_the_pay_form(browser, ann, tmp_path):
+    log_in(browser, ann)
+    browser.open(f"/orders/{Order.objects.create(owner=ann, amount=20_00).pk}/pay/")
+    browser.look(tmp_path, "pay")
+    browser.resize(390, 900, mobile=True)
+    assert (browser.one("button").text, browser.ask("return innerWidth")) == ("Pay 20.00 EUR", 390)
+
+
+@pytest.mark.parametrize(("status", "words"), [("paid", "is paid"), ("paying", "is being paid")])
+def test_only_an_open_order_offers_to_pay(browser, ann, tmp_path, status, words):
+    order = Order.objects.create(owner=ann, amount=20_00)
+    Payment.objects.create(order=order, amount=20_00, status=status)
+    log_in(browser, ann)
+    browser.open(f"/orders/{order.pk}/pay/")
+    browser.look(tmp_path, status)
+    assert (words in browser.one("body").text, browser.all("button")) == (True, [])
+    browser.follow(browser.link("See your order"))
+    assert "Pay " not in browser.one("body").text
+
+
 def test_staff_correct_a_mistyped_charge_id_and_can_then_refund(browser, payment):
     Payment.objects.update(charge="ch_mistyped")
     browser.open(f"/admin/payments/payment/{payment.pk}/change/")
@@ -138,7 +234,7 @@ def test_staff_correct_a_mistyped_charge_id_and_can_then_refund(browser, payment
     assert "no paid or pending charge" in read(browser)
     submit(browser, "charge", payment.charge)
     browser.follow(browser.one(".field-link_to_refund a"))
-    submit(browser, "total", "2000")
+    submit(browser, "decimal_total", "20.00")
     assert [refund["amount"] for refund in gateway.list_refunds(payment.charge)] == [20_00]
 
 

@@ -67,23 +67,12 @@ def slow_search():
             cursor.execute(USUAL_SEARCH)
 
 
-def list_hidden(browser, selector):
-    """Return the text of each cell that is not wholly within the window, or is cut off."""
-    return browser.ask(
-        """return [...document.querySelectorAll(arguments[0])].filter(cell => {
-            const box = cell.getBoundingClientRect();
-            return !box.width || box.left < 0 || box.right > innerWidth || cell.scrollWidth > cell.clientWidth + 1;
-        }).map(cell => cell.textContent)""",
-        selector,
-    )
-
-
 @WIDTHS
 def test_the_page_of_a_stuck_operation_leads_to_its_order(keys, browser, tmp_path, width):
     browser.resize(width, 900)
     browser.open(page_of(keys["stuck"]))
     browser.picture(tmp_path / "stuck.png", height=900)
-    assert list_hidden(browser, "[aria-labelledby=references] li") == []
+    assert browser.list_hidden("[aria-labelledby=references] li") == []
     browser.follow(browser.one("[aria-labelledby=references] a[href*='/order/']"))
     assert str(keys["order"].pk) in browser.path
 
@@ -94,7 +83,7 @@ def test_the_dashboard_leads_to_the_key_that_was_given_up_and_not_to_a_declined_
     browser.open(PAGE)
     browser.picture(tmp_path / "dashboard.png", height=1500)
     assert browser.barriers("#given-up") == []
-    assert list_hidden(browser, "#groups :is(th, td)") == []
+    assert browser.list_hidden("#groups :is(th, td)") == []
     (link,) = browser.all("#given-up a")
     browser.follow(link)
     assert browser.path == page_of(keys["given up"])
@@ -138,5 +127,5 @@ def test_a_list_hides_no_column_on_a_telephone(keys, browser, tmp_path, query, w
     browser.resize(390, 900)
     browser.picture(tmp_path / "telephone.png", height=1200)
     assert browser.one(f"#content {wanted}").text
-    assert list_hidden(browser, "#content table :is(th, td)") == []
+    assert browser.list_hidden("#content table :is(th, td)") == []
     assert browser.ask("return document.documentElement.scrollWidth") <= 390

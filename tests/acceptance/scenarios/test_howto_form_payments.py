@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from decimal import Decimal
 from threading import Event
 from unittest.mock import Mock
 from uuid import UUID
@@ -173,10 +174,13 @@ def test_the_page_of_the_order_says_how_the_payment_has_ended(site, pay, card, w
 # --- the refund ---
 
 REFUNDED = "The refund was made"
-REFUSED = "Nothing more was refunded"
+REACHED = "is refunded already"
+UNDER_WAY = "is being refunded"
+NOT_REACHED = "is not reached"
 DECLINED = "The refund has failed"
-NOT_SENT = "nothing was sent"
+NOT_SENT = "so nothing was sent"
 UNKNOWN = "The refund has no result yet"
+MESSAGES = (REFUNDED, REACHED, UNDER_WAY, NOT_REACHED, DECLINED, UNKNOWN, NOT_SENT)
 
 
 def list_refunds():
@@ -190,26 +194,27 @@ def refund(processor, order):
     staff = User.objects.create(username="staff", is_staff=True)
     staff.user_permissions.set(Permission.objects.filter(content_type__app_label="payments"))
 
-    def refund(total=10_00):
+    def refund(total=10_00, field="decimal_total"):
+        typed = total if isinstance(total, str) else Decimal(total) / 100
         client = Client()
         client.force_login(staff)
-        page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", {"total": total}, follow=True)
+        page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", {field: typed}, follow=True)
         if page.status_code != 200:
             return page.status_code
-        said = [words for words in (REFUNDED, REFUSED, DECLINED, UNKNOWN, NOT_SENT) if words in page.text]
+        said = [words for words in MESSAGES if words in page.text]
         return said[0] if said else list(page.context["form"].errors)
 
     return refund
 
 
 def test_a_repeated_total_refunds_nothing_more_and_a_higher_one_refunds_the_rest(refund, processor):
-    assert [refund(), refund(), refund(15_00), refund()] == [REFUNDED, REFUSED, REFUNDED, REFUSED]
+    assert [refund(), refund(), refund(15_00), refund()] == [REFUNDED, REACHED, REFUNDED, REACHED]
     assert (processor.asked, read_status()) == ([(10_00, "ch_1"), (5_00, "ch_1")], "paid")
 
 
 def test_a_refund_in_the_dashboard_counts_towards_the_total(refund, processor):
     processor.executed["by hand"] = (10_00, "ch_1")
-    assert [refund(), refund(15_00), refund(15_00)] == [REFUSED, REFUNDED, REFUSED]
+    assert [refund(), refund(15_00), refund(15_00)] == [REACHED, REFUNDED, REACHED]
     assert processor.asked == [(5_00, "ch_1")]
 
 
@@ -218,9 +223,18 @@ def test_nothing_is_refunded_while_the_processor_does_not_list_its_refunds(refun
     assert (refund(), processor.asked) == (NOT_SENT, [])
 
 
-@pytest.mark.parametrize("total", [0, 42_01, "all"])
+@pytest.mark.parametrize("total", [0, -1, 42_01, "all", "1,50", "1.000", "0.001", "NaN", "1e999999999"])
 def test_a_total_that_was_not_paid_is_refused(refund, processor, total):
-    assert (refund(total), processor.asked) == (["total"], [])
+    assert (refund(total), processor.asked) == (["decimal_total"], [])
+
+
+def test_the_form_of_a_tab_that_has_asked_for_cents_is_refused(refund, processor):
+    assert (refund("20", field="total"), processor.asked) == (["decimal_total"], [])
+
+
+@pytest.mark.parametrize(("typed", "cents"), [("20.00", 20_00), ("20", 20_00), ("19.99", 19_99), ("0.29", 29)])
+def test_the_total_is_typed_in_euros(refund, processor, typed, cents):
+    assert (refund(typed), processor.asked) == (REFUNDED, [(cents, "ch_1")])
 
 
 @pytest.mark.parametrize("change", [{"status": "paying"}, {"charge": ""}], ids=["pending", "a bank transfer"])
@@ -233,14 +247,14 @@ def test_only_a_paid_charge_can_be_refunded(refund, processor, order, change):
 def test_a_second_refund_is_refused_while_the_bank_works(refund, processor):
     second = []
     processor.faults = [lambda: second.append(on_another_connection(lambda: refund(20_00)))]
-    assert (refund(), second) == (REFUNDED, [REFUSED])
+    assert (refund(), second) == (REFUNDED, [NOT_REACHED])
     assert processor.asked == [(10_00, "ch_1")]
 
 
 @pytest.mark.parametrize("fault", ["lost answer", "away"])
 def test_the_sweeper_finishes_a_refund_without_an_answer_and_no_click_sends_another(refund, processor, fault):
     processor.faults = [fault]
-    assert [refund(), refund(), list_refunds()] == [UNKNOWN, REFUSED, [(10_00, "refunding")]]
+    assert [refund(), refund(), list_refunds()] == [UNKNOWN, UNDER_WAY, [(10_00, "refunding")]]
     recover_operations()
     assert (processor.ledger, list_refunds()) == ([(10_00, "ch_1")], [(10_00, "refunded")])
 
@@ -250,7 +264,7 @@ def test_a_pending_refund_keeps_others_out_until_the_job_settles_it(refund, proc
     Payment.objects.update(charge="slow")
     assert refund() == UNKNOWN
     jobs.settle_payments()
-    assert refund(20_00) == REFUSED
+    assert refund(20_00) == NOT_REACHED
     processor.slow_status = at_the_bank
     jobs.settle_payments()
     assert list_refunds() == [(10_00, status)]
@@ -259,7 +273,7 @@ def test_a_pending_refund_keeps_others_out_until_the_job_settles_it(refund, proc
 def test_a_refund_that_fails_after_it_was_booked_is_reversed_once_and_can_be_made_up(refund, processor, caplog):
     assert [refund(3_00), refund(5_00)] == [REFUNDED, REFUNDED]
     processor.returned.add(OrderRefund.objects.get(amount=3_00).attempt)
-    assert [refund(10_00), refund(10_00)] == [REFUNDED, REFUSED]
+    assert [refund(10_00), refund(10_00)] == [REFUNDED, REACHED]
     assert list_refunds() == [(3_00, "failed"), (2_00, "refunded"), (8_00, "refunded")]
     revenue = LedgerEntry.objects.filter(account__kind="revenue").order_by("pk")
     assert [entry.amount for entry in revenue] == [-3_00, -2_00, 3_00, -8_00]
@@ -275,7 +289,7 @@ def test_the_query_for_staff_finds_a_refund_by_its_own_age(refund, processor, or
 
 def test_a_declined_refund_can_be_tried_again(refund, processor):
     processor.faults = ["decline"]
-    assert [refund(), refund(), refund()] == [DECLINED, REFUNDED, REFUSED]
+    assert [refund(), refund(), refund()] == [DECLINED, REFUNDED, REACHED]
     assert processor.ledger == [(10_00, "ch_1")]
 
 
@@ -292,7 +306,7 @@ def test_a_refund_that_succeeds_after_somebody_has_failed_it_is_logged_and_count
     assert refund() == UNKNOWN
     OrderRefund.objects.update(status="failed")
     recover_operations()
-    assert (refund(), caplog.text.count("was changed during its refund")) == (REFUSED, 1)
+    assert (refund(), caplog.text.count("was changed during its refund")) == (REACHED, 1)
 
 
 def test_a_waiting_refund_is_not_sent_after_staff_have_decided_that_it_failed(refund, processor):

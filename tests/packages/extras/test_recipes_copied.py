@@ -51,15 +51,17 @@ print("pay", post(f"/orders/{order['id']}/pay/", {"card": "good", "amount": 2000
 """
 
 REFUND = """
+from django.contrib.staticfiles import finders
 from shop import jobs
 from shop.models import Payment
 
 payment = Payment.objects.get()
 refund = f"/admin/shop/payment/{payment.pk}/refund/"
 print("link", refund in browser.get("/admin/shop/payment/").content.decode())
-print("refund", browser.post(refund, {"total": 500}, follow=True).status_code, payment.refunded)
+print("refund", browser.post(refund, {"decimal_total": "5.00"}, follow=True).status_code, payment.refunded)
 pages = ["order/", f"order/{payment.order_id}/change/", f"payment/{payment.pk}/change/"]
 print("admin", *(browser.get(f"/admin/shop/{page}").status_code for page in pages))
+print("styles", bool(finders.find("payments/lists.css")))
 jobs.settle_payments()
 print("unsettled", len(jobs.find_unsettled_orders()))
 """
@@ -171,6 +173,7 @@ REFUNDED = {
     "refund 200 500",
     "books -500",
     "admin 200 200 200",
+    "styles True",
     "unsettled 0",
 }
 

@@ -44,9 +44,12 @@ class Browser:
         driver.set_script_timeout(120)  # On a busy machine, axe needs more than the default of 30 seconds.
         self.resize(1280, 900)
 
-    def resize(self, width: int, height: int) -> None:
-        """Of the page, not of the window, which has a smallest size."""
-        self._tell("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+    def resize(self, width: int, height: int, *, mobile: bool = False) -> None:
+        """Of the page, not of the window, which has a smallest size.
+
+        :param mobile: as a telephone does, shrink a page that names no viewport.
+        """
+        self._tell("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=mobile)
 
     def prefer(self, scheme: str) -> None:
         """:param scheme: ``light`` or ``dark``."""
@@ -150,6 +153,23 @@ class Browser:
         self.ask(Axe().axe_script)
         found = self.driver.execute_async_script("axe.run(arguments[0]).then(arguments[1])", selector)
         return [f"{each['id']}: {node['html']}" for each in found["violations"] for node in each["nodes"]]
+
+    def list_hidden(self, selector: str) -> list[str]:
+        """Return the text of each element that is not wholly within the window, or is cut off."""
+        return self.ask(
+            """return [...document.querySelectorAll(arguments[0])].filter(cell => {
+                const box = cell.getBoundingClientRect();
+                return !box.width || box.left < 0 || box.right > innerWidth || cell.scrollWidth > cell.clientWidth + 1;
+            }).map(cell => cell.textContent)""",
+            selector,
+        )
+
+    def look(self, folder: Path, name: str) -> None:
+        """Take pictures as on a laptop and on a telephone, and fail if the page is wider than either."""
+        for width in (390, 1280):
+            self.resize(width, 900)
+            self.picture(folder / f"{name}-{width}.png", height=1000)
+            assert self.ask("return document.documentElement.scrollWidth") <= width
 
     def picture(self, path: Path, *, height: int) -> None:
         """The page from its top, so many pixels high, whatever of it can be seen."""

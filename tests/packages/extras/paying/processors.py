@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from decimal import Decimal
 from types import SimpleNamespace
 
 from django.db import connection, transaction
@@ -188,7 +189,8 @@ class AdminDesk(RefundDesk):
         return page
 
     def press(self, browser, order, key, total):
-        return browser.post(reverse("admin:refund_payment", args=[order.payment.pk]), {"total": total})
+        url = reverse("admin:refund_payment", args=[order.payment.pk])
+        return browser.post(url, {"decimal_total": Decimal(total) / 100})
 
     def run_jobs(self):
         jobs.settle_payments()
