@@ -24,7 +24,7 @@ from django.utils.http import urlencode
 
 from ..conf import current
 from ..models import IdempotencyKey
-from ..recovery.support.display import ON_SCREEN, describe_gap, find_state, shorten_key
+from ..recovery.support.display import ON_SCREEN, describe_gap, find_request_line, find_state, shorten_key
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.schema import is_missing
 from ..transactions import sqlstates
@@ -101,6 +101,12 @@ def mark_state(key: Any) -> str:
 
 def may_read_bodies(request: HttpRequest) -> bool:
     return request.user.has_perm("django_idempotency.view_body_idempotencykey")
+
+
+def show_request_line(request: HttpRequest, key: Any) -> dict[str, Any]:
+    """Return the context of ``request_line.html``."""
+    line = find_request_line(key)
+    return {"request_line": line} if may_read_bodies(request) else {"is_path_hidden": line is not None}
 
 
 def databases_of(request: Any) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Any
 from uuid import UUID
 
@@ -28,6 +29,7 @@ from ..recovery.support.display import ON_SCREEN
 from .previews import Preview, preview_answer, preview_result
 from .references import note_references
 from .result_shapes import find_result_shape
+from .story import RELEASED, describe_status
 
 Note = Callable[[], object]
 """Writes the entry in the admin's history that says who decided, and why."""
@@ -206,8 +208,11 @@ class SweepNow(ManualDecision):
 
 
 def _report(swept: SweptClaim) -> Message:
+    if swept.response is not None:
+        status = swept.response.status
+        text = _("The operation is finished, and has answered with %s.") % describe_status(status)
+        return messages.WARNING if status == HTTPStatus.ACCEPTED else messages.SUCCESS, text
     return {
-        SweepOutcome.FINISHED: (messages.SUCCESS, _("The operation is finished.")),
         SweepOutcome.RELEASED: (messages.SUCCESS, _("Nothing was saved here. A retry can run it again.")),
         SweepOutcome.POSTPONED: (
             messages.WARNING,
@@ -275,7 +280,7 @@ class Release(ManualDecision):
         "system first."
     )
     leaves_rows = True
-    history = "Let a retry run it again."
+    history = RELEASED
     codename = "release_idempotencykey"
 
     def is_permitted(self, request: HttpRequest, key: Any) -> bool:

@@ -21,17 +21,16 @@ from ..core.errors import IdempotencyError
 from ..core.states import IdempotencyMode
 from ..recovery.support.display import (
     ROWS_STAY,
-    describe_caller,
     describe_next_sweep,
     describe_request,
+    describe_request_of_caller,
     describe_scope,
     describe_steps,
     explain_refusal,
-    find_request_line,
     format_duration,
     format_time,
 )
-from .base import KeyPages, database_of, may_read_bodies
+from .base import KeyPages, database_of, may_read_bodies, show_request_line
 
 if TYPE_CHECKING:
     from ..recovery.decisions import Refusal
@@ -110,7 +109,6 @@ class DecisionPages(KeyPages):
     ) -> HttpResponse:
         from .deferred import ResultRejected
 
-        rows = self._link_rows(request, key) if decision.has_preview else set()
         is_rejected = False
         try:
             self._carry_out(request, key, decision, form)
@@ -123,17 +121,16 @@ class DecisionPages(KeyPages):
             return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         if is_rejected:
             return self._ask(request, now, decision, decision.form(initial=request.POST.dict() | _version_fields(now)))
-        if rows and (lost := rows - self._link_rows(request, now)):  # The seal has deleted the steps that named them.
-            links = format_html_join(", ", '<a href="{}">{} {}</a>', sorted(lost))
+        # The seal has deleted the steps that named these rows. They are read only now, since the decision changes them.
+        if decision.has_preview and (lost := self._link_rows(request, key) - self._link_rows(request, now)):
+            links = format_html_join(", ", '<a href="{}">{}</a>', sorted(lost))
             self.message_user(request, format_html("{} {}", _("Check the rows of this operation:"), links))
         return HttpResponseRedirect(self.address_of(key))
 
-    def _link_rows(self, request: HttpRequest, key: Any) -> set[tuple[str, str, str]]:
+    def _link_rows(self, request: HttpRequest, key: Any) -> set[tuple[str, str]]:
         from .deferred import find_references
 
-        return {
-            (each.url, each.name, each.value) for each in find_references(key, self.admin_site, request) if each.url
-        }
+        return {(each.url, each.text) for each in find_references(key, self.admin_site, request) if each.url}
 
     def _ask_to_confirm(
         self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm
@@ -211,9 +208,9 @@ class DecisionPages(KeyPages):
             "original": key,
             "title": decision.title,
             "request_name": describe_request(key),
-            "about": _("%(request)s of %(caller)s, received %(age)s ago")
-            % {"request": describe_request(key), "caller": describe_caller(key), "age": format_duration(key.age)},
-            "request_line": find_request_line(key) if may_read_bodies(request) else None,
+            "about": _("%(request)s, received %(age)s ago")
+            % {"request": describe_request_of_caller(key), "age": format_duration(key.age)},
+            **show_request_line(request, key),
             "decision": decision,
             "rows_stay": ROWS_STAY if decision.leaves_rows and key.operation else "",
             "form": form,

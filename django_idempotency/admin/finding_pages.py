@@ -81,8 +81,7 @@ def show_search(pages: KeyPages, request: HttpRequest) -> HttpResponse:
 def _describe_found(pages: KeyPages, key: Any, repeats: list[Any]) -> dict[str, Any]:
     return {
         "url": pages.address_of(key),
-        "request": display.describe_request(key),
-        "caller": display.describe_caller(key),
+        "request": display.describe_for_list(key),
         "state": mark_state(key),
         "status": key.response_status,
         "received": display.format_exact_time(key.claimed_at),

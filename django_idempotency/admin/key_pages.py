@@ -22,7 +22,7 @@ from ..models import IdempotencyKey
 from ..recovery.support import display
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
-from .base import GLANCE, PATIENCE, database_of, may_read_bodies
+from .base import GLANCE, PATIENCE, database_of, may_read_bodies, show_request_line
 from .contents import response_of
 from .decision_pages import DecisionPages
 
@@ -53,12 +53,11 @@ class SingleKeyPages(DecisionPages):
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         from .deferred import describe_told, find_references, find_repeats, may_be_double, summarize, tell_story
 
-        names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
         is_whole_search = request.GET.get("search") == "whole"
         repeats = find_repeats(key, seconds=PATIENCE if is_whole_search else GLANCE)
         whole_search_url = self.address(key._state.db, "change", key.pk, search="whole")
         return {
-            "title": _("%(request)s of %(caller)s") % names,
+            "title": display.describe_request_of_caller(key),
             "subtitle": None,
             "verdict": summarize(key, repeats),
             "repeats": [self.link_repeat(key, other) for other in repeats.records],
@@ -67,7 +66,7 @@ class SingleKeyPages(DecisionPages):
             "is_partial": repeats.is_cut_short,
             "whole_search_url": "" if is_whole_search else whole_search_url,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
-            "request_line": display.find_request_line(key) if may_read_bodies(request) else None,
+            **show_request_line(request, key),
             "told": describe_told(key),
             "events": tell_story(key),
             "references": find_references(key, self.admin_site, request),

@@ -243,8 +243,8 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
         return display.describe_request(key)
 
     @admin.display(description=pgettext_lazy("idempotency", "customer"))
-    def caller(self, key: IdempotencyKey) -> str:
-        return display.describe_caller(key)
+    def caller(self, key: IdempotencyKey) -> str | None:
+        return display.describe_caller(key) or None
 
     @admin.display(description=pgettext_lazy("idempotency", "key"))
     def key_start(self, key: IdempotencyKey) -> str:

@@ -10,8 +10,9 @@ from typing import Any
 
 from django.utils.translation import gettext as _, pgettext
 
-from ..core.states import State
+from ..core.states import RecordedResponse, State
 from ..operations.answers import WITHOUT_CONTENT, as_response
+from ..recovery.foresight import foresee_response
 from ..recovery.support.repeats import find_repeats
 from .base import PATIENCE
 from .story import Summary, describe_status, summarize
@@ -23,9 +24,9 @@ class Preview:
     """The label and the text of each value that will be stored."""
 
     outlook: str
-    """Introduces the verdict."""
+    """Introduces the verdict, or says why there is none."""
 
-    verdict: Summary
+    verdict: Summary | None = None
 
 
 def preview_answer(key: Any, status: int, data: Any) -> Preview:
@@ -33,26 +34,28 @@ def preview_answer(key: Any, status: int, data: Any) -> Preview:
     if status not in WITHOUT_CONTENT:
         values.append((pgettext("idempotency", "Body"), _format(data)))
     outlook = _("Every retry gets this answer, for good. Support will then read:")
-    return Preview(values, outlook, _summarize_as_answered(key, status, data))
+    return Preview(values, outlook, _summarize_as_answered(key, as_response(status, data)))
 
 
 def preview_result(key: Any, result: Any) -> Preview:
-    """The operation is not tried out, because its next steps may call other systems. So its answer is not known."""
-    outlook = _(
-        "The operation books this result, for good, and then makes its own status and body. If it answers with 201, "
-        "support will read:"
-    )
     values = [(pgettext("idempotency", "Result"), _format(result))]
-    return Preview(values, outlook, _summarize_as_answered(key, 201, {}))
+    try:
+        response = foresee_response(key._state.db, key.pk, result)
+    except Exception as error:  # noqa: BLE001 - that of the project's code, whose text may quote a customer's data
+        return Preview(values, _("In a trial with this result, the operation failed with %s.") % type(error).__name__)
+    if response is None:
+        return Preview(values, _("This result is stored for good. The answer depends on steps that have yet to run."))
+    values.append((_("Status of the answer"), describe_status(response.status)))
+    outlook = _("The operation books this result, for good, and makes the body of its answer. Support will then read:")
+    return Preview(values, outlook, _summarize_as_answered(key, response))
 
 
 def _format(data: Any) -> str:
     return json.dumps(data, indent=2, ensure_ascii=False)
 
 
-def _summarize_as_answered(key: Any, status: int, data: Any) -> Summary:
+def _summarize_as_answered(key: Any, response: RecordedResponse) -> Summary:
     """Return what the page of the key would say if the key had this answer."""
-    response = as_response(status, data)
     answered = copy(key)
     answered.state = State.SEALED.value
     answered.kept_for = timedelta.max

@@ -44,6 +44,12 @@ class Reference:
     value: str
     url: str = ""
 
+    @property
+    def text(self) -> str:
+        """The name and the value, unless the row names itself, as in ``Order 42``."""
+        names_itself = self.value.lower().startswith(f"{self.name.lower()} ")
+        return self.value if names_itself else f"{self.name} {self.value}"
+
 
 @dataclass(frozen=True)
 class _Candidate:

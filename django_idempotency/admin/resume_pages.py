@@ -21,7 +21,7 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
 from ..recovery.support.display import CAUSE_LABELS
-from ..storage.ages import is_stale
+from ..storage.ages import is_interrupted, is_stale
 from ..transactions.own_sql import time_limit
 from .base import DOUBLE_CLICK, URL_PREFIX, KeyPages
 from .filters import lists_sealed
@@ -153,12 +153,18 @@ class ResumePages(KeyPages):
 
 def _explain_nothing_to_resume(keys: Keys) -> str:
     with time_limit(keys.db):
-        is_due = keys.filter(is_stale()).exists()
-    if is_due:
-        return _(
-            "A key that is due needs no resuming: the next sweep takes it. To go on at once, open it and choose “Check "
-            "again now”. If keys stay due, the sweeper has stopped: have an operator run manage.py idempotency sweep."
-        )
+        is_due = keys.filter(is_stale()).exclude(is_interrupted()).exists()
+        has_interrupted = keys.filter(is_interrupted()).exists()
+    due = _(
+        "A key that is due needs no resuming: the next sweep takes it. To go on at once, open it and choose “Check "
+        "again now”. If keys stay due, the sweeper has stopped: have an operator run manage.py idempotency sweep."
+    )
+    interrupted = _(
+        "An interrupted request cannot be resumed, because it may have taken effect. Look whether it has. Then open "
+        "its key, and record the answer or let a retry run it again."
+    )
+    if reasons := [text for text, applies in ((due, is_due), (interrupted, has_interrupted)) if applies]:
+        return " ".join(reasons)
     return _(
         "None of these keys is postponed or needs a decision now. They are finished, or an attempt may still work on "
         "them. Open a key to see how it stands."

@@ -28,6 +28,9 @@ from ..recovery.support.repeats import Repeats, is_equal, may_have_run
 from .base import sees_all_databases
 from .contents import response_of
 
+RELEASED = "Let a retry run it again."
+"""Begins the entry in the history of a key that a person has released."""
+
 _MOST_TASK_DECISIONS = 10
 
 
@@ -47,6 +50,8 @@ class Summary:
 
 
 _WAIT = gettext_lazy("We are still checking whether it went through. Please don't try again yet.")
+# For a request that has ended, so that nothing checks it any more.
+_LOOK_UP = gettext_lazy("We received it. Let me look up the result before you try again.")
 # This does not say that a retry is safe, because a client may send a new key for what the customer takes for a retry.
 _DONE = Summary(
     "good",
@@ -63,19 +68,19 @@ _DONE_LONG_AGO = replace(
 _REDIRECTED = Summary(
     "open",
     gettext_lazy("Sent to another page"),
-    _WAIT,
+    _LOOK_UP,
     gettext_lazy("A redirect does not say whether it went through. Look at your own rows."),
 )
 _SHOWN = Summary(
     "open",
     gettext_lazy("Answered with a page"),
-    _WAIT,
+    _LOOK_UP,
     gettext_lazy("The page may have said that it was declined. Look at your own rows."),
 )
 _UNSAID = Summary(
     "open",
     gettext_lazy("Answered without a result"),
-    _WAIT,
+    _LOOK_UP,
     gettext_lazy("The record does not say whether it went through. Look at your own rows."),
 )
 _ACCEPTED = Summary(
@@ -87,7 +92,7 @@ _ACCEPTED = Summary(
 _REFUSED = Summary(
     "open",
     pgettext_lazy("idempotency", "Refused"),
-    _WAIT,
+    _LOOK_UP,
     gettext_lazy("It may have been refused because it was done already. Look at your own rows first."),
 )
 _DECLINED = Summary(
@@ -110,6 +115,15 @@ _REPEATED = Summary(
     "open",
     gettext_lazy("Sent again under another key"),
     gettext_lazy("We received it more than once, and are checking what was done. Please don't send it again."),
+)
+_RUN_AGAIN = Summary(
+    "open",
+    gettext_lazy("It may have run twice"),
+    _LOOK_UP,
+    gettext_lazy(
+        "A person has let a retry run it again. The earlier attempt may have taken effect too. Look at your own rows, "
+        "and at each system that was called."
+    ),
 )
 _NOT_ALONE = Summary(
     "open",
@@ -180,6 +194,8 @@ def _summarize_alone(key: Any) -> Summary:
     state = find_state(key)
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]
+    if _select_entries("idempotencykey").filter(object_id=str(key.pk), change_message__startswith=RELEASED).exists():
+        return _RUN_AGAIN  # A release deletes the record, so this one is of a later run.
     response = response_of(key)
     status = response.status
     headers = {name.lower(): value for name, value in response.headers}

@@ -27,8 +27,8 @@ from ..urls.discovery.endpoints import find_webhook_endpoints
 from .history import endpoint_of_scope
 
 REPEAT_SECONDS = 10
-"""Two equal requests under two keys are taken for two attempts if they are this close. Clients time out, and users lose
-patience, after some seconds. Somebody who wants to buy the same thing twice takes longer."""
+"""Two equal requests under two keys may be two attempts if they are this close. Clients time out, and users lose
+patience, after some seconds. Somebody who wants to buy the same thing twice usually takes longer."""
 
 # An endpoint is reported from this number and this share of repeats on. Fewer may be an impatient user who pressed
 # twice. On any network a few requests in a hundred are retried, so a broken client reaches this share.
@@ -56,9 +56,9 @@ class Sign:
     def advice(self) -> str:
         """What to do about it."""
         return _(
-            "A client makes a new key for each attempt, so each attempt runs. It has to make one key for each intent, "
-            "store the key with the intent, and send it with every attempt. manage.py idempotency reconcile finds what "
-            "was done twice."
+            "Equal requests can be meant, such as two scans of one item. If these are not, a client makes a new key "
+            "for each attempt, so each attempt runs. It has to make one key for each intent, store the key with the "
+            "intent, and send it with every attempt. manage.py idempotency reconcile finds what was done twice."
         )
 
 

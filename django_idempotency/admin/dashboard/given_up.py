@@ -18,7 +18,7 @@ from django.utils import timezone
 from ...conf import current
 from ...monitoring import history
 from ...recovery.support.deadlines import read_in_time
-from ...recovery.support.display import describe_caller, describe_given_up, describe_request, format_exact_time
+from ...recovery.support.display import describe_for_list, describe_given_up, format_exact_time
 from ..base import GLANCE, PATIENCE, KeyPages
 
 _PERIOD = timedelta(days=1)  # That of the notice with their number.
@@ -58,6 +58,4 @@ def _select_candidates(keys: Any) -> Any:
 
 
 def _describe_link(pages: KeyPages, key: Any) -> tuple[str, str]:
-    return pages.address_of(
-        key
-    ), f"{describe_request(key)}, {describe_caller(key)}, {format_exact_time(key.claimed_at)}"
+    return pages.address_of(key), describe_for_list(key, format_exact_time(key.claimed_at))

@@ -18,7 +18,7 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ...core.causes import Cause
 from ...core.headers import GIVEN_UP
 from ...core.progress import StepKind, given_up_in, has_answered, was_never_executed
-from ...core.scope import endpoint_of
+from ...core.scope import WITHOUT_KEY, endpoint_of
 from ...core.states import State
 from ...models import IdempotencyKey
 from ...storage.ages import claims_by_id
@@ -61,7 +61,8 @@ ROWS_STAY = gettext_lazy(
     "The operation's own rows stay as they are, such as an order that is being paid. You must correct them afterwards."
 )
 NEW_KEY = gettext_lazy(
-    "The client made a new key for the same request. Unless the customer meant it twice, one may have to be undone."
+    "Equal requests can be meant, such as two scans of one item, so ask before you undo one. If only one was meant, "
+    "the client made a new key for its retry."
 )
 DERIVED_KEY = gettext_lazy(
     "If another system has shown this key, it is found only until the request has its answer. Search by customer."
@@ -126,12 +127,26 @@ def describe_scope(key: IdempotencyKey) -> str:
 
     A project may identify its callers by a credential, so only the beginning of an unknown identifier is shown.
     """
-    return f"{describe_caller(key)}: {endpoint_of(key.scope)}"
+    caller = describe_caller(key) or key.scope.partition(" ")[0]
+    return f"{caller}: {endpoint_of(key.scope)}"
+
+
+def describe_request_of_caller(key: IdempotencyKey) -> str:
+    """Return ``Card payment of user 5``."""
+    names = {"request": describe_request(key), "caller": describe_caller(key)}
+    return _("%(request)s of %(caller)s") % names if names["caller"] else names["request"]
+
+
+def describe_for_list(key: IdempotencyKey, *more: str) -> str:
+    """Return ``Card payment, user 5``, and what else the list shows."""
+    return ", ".join(filter(None, (describe_request(key), describe_caller(key), *more)))
 
 
 def describe_caller(key: IdempotencyKey) -> str:
-    """Return ``user 5``."""
+    """Return ``user 5``, or nothing if the record does not say who has called, like that of most functions."""
     caller = unquote(key.scope.partition(" ")[0])
+    if caller in ("everyone", WITHOUT_KEY):
+        return ""
     kind, _colon, number = caller.partition(":")
     try:
         model = apps.get_model(kind)

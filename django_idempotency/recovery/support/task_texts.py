@@ -8,7 +8,7 @@ from typing import Any
 from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
 from ...models import StagedTask
-from .display import describe_caller, describe_request, format_exact_time
+from .display import describe_for_list, format_exact_time
 
 _CLOCKS_DIFFER = timedelta(seconds=1)
 """On SQLite, the two times come from clocks of different precision."""
@@ -39,7 +39,7 @@ def describe_origin(task: StagedTask, record: Any) -> str:
     :param record: what ``find_own_record`` has returned.
     """
     if record is not None:
-        return f"{describe_request(record)}, {describe_caller(record)}, {format_exact_time(record.claimed_at)}"
+        return describe_for_list(record, format_exact_time(record.claimed_at))
     if task.record_id is None:
         return pgettext("idempotency", "unknown")
     return _("record not found; it may have expired")

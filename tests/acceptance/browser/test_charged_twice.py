@@ -63,17 +63,17 @@ def search(browser, name):
 
 
 def test_a_payment_and_its_replay_are_one_row(browser):
-    assert search(browser, "rita") == ["no other row"]
+    assert search(browser, "rita") == ["none found"]
     browser.follow(browser.one(".idempotency-found th a"))
     assert browser.one("#verdict").text == "Done once"
 
 
-def test_the_same_payment_under_two_keys_is_marked_and_may_have_to_be_undone(browser):
+def test_the_same_payment_under_two_keys_is_marked_and_may_have_been_meant(browser):
     latest, first = search(browser, "tom")
     assert latest.endswith("s earlier, the same request")
     assert first.endswith("s later, the same request")
     browser.follow(browser.one(".idempotency-found th a"))
-    assert "may have to be undone" in browser.one("[aria-labelledby=repeats]").text
+    assert "Equal requests can be meant" in browser.one("[aria-labelledby=repeats]").text
     assert browser.one("#verdict").text == "Sent again under another key"
 
 

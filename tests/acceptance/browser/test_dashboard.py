@@ -200,8 +200,15 @@ def test_on_a_telephone_the_page_does_not_scroll_sideways(browser):
     for page in (PAGE, LIST, f"{LIST}find/", STORE):
         browser.open(page)
         assert browser.ask("return document.documentElement.scrollWidth") <= 360, page
-    table = browser.one("#partitions-rows").find_element("xpath", "ancestor::div[1]")
-    assert browser.ask("return arguments[0].scrollWidth > arguments[0].clientWidth", table), "the table does, by itself"
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_no_column_of_the_partitions_or_the_storage_needs_a_swipe(browser, tmp_path, width):
+    browser.resize(width, 900)
+    browser.open(STORE)
+    browser.picture(tmp_path / "store.png", height=2000)
+    assert browser.all("#partitions-rows ~ tbody td")
+    assert browser.list_hidden("#content-main table :is(th, td)") == []
 
 
 def test_nothing_is_refused_and_nobody_else_is_asked(browser):

@@ -71,7 +71,9 @@ def test_the_path_is_encrypted_and_shown_only_to_those_who_may_read_bodies(key):
     assert "shipment-7" not in command("show", key.key)[0]
     shown = command("show", key.key, "--body")[0]
     assert (LINE in shown, "interrupted" in shown, "secret" in shown) == (True, True, False)
-    assert "shipment-7" not in staff("view").get(page_of(key)).text
+    viewer = staff("view", "resolve")
+    for page in (viewer.get(page_of(key)).text, viewer.get(page_of(key, "resolve")).text):
+        assert ("shipment-7" in page, "view_body_idempotencykey" in page) == (False, True)
     reader = staff("view", "view_body", "resolve", username="reader")
     assert LINE in reader.get(page_of(key)).text
     assert LINE in reader.get(page_of(key, "resolve")).text
@@ -98,6 +100,7 @@ def test_a_person_lets_a_retry_run_only_with_the_permission_for_a_possible_effec
     assert problem(send(site)) == "interrupted"
     decide(staff("view", "release", username="releases"), key, "release")
     assert (send(site).status_code, rows()) == (201, 1)
+    assert staff("view", username="support").get(page_of(key)).context["verdict"].title == "It may have run twice"
 
 
 def test_forget_removes_its_path_and_keeps_its_key(site, key):

@@ -1,5 +1,7 @@
 """What a person enters is final, so the admin shows it first, and says truly whether it was stored."""
 
+from contextlib import suppress
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
@@ -10,6 +12,7 @@ from django.db import IntegrityError
 from django.urls import reverse
 
 from django_idempotency.admin import references
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, operation
 from tests.support.databases.records import stored_response
 from tests.support.payments.mistyped import book_charge
@@ -52,6 +55,66 @@ def test_the_preview_has_the_verdict_that_the_page_of_the_key_has_afterwards(per
     preview = send_first_step(person, key, "resolve", status=status, body=body).context["preview"]
     decide(person, key, "resolve", status=status, body=body)
     assert person.get(page_of(key)).context["verdict"] == preview.verdict
+
+
+def preview_result(person, key, result="{}"):
+    return send_first_step(person, key, "succeeded", result=result).context["preview"]
+
+
+@pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}], ids=["plain", "encrypted"])
+@pytest.mark.parametrize(("result", "status"), [('"paid"', "201 Created"), ('"payd"', "202 Accepted")])
+def test_the_preview_of_a_result_has_the_status_and_the_verdict_that_follow(
+    person, no_operations, outside, settings, encryption, result, status
+):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
+
+    @operation("tests.pay")
+    def pay(op, *, wanted):
+        known = op.phase("begin", lambda: wanted)
+        return op.finish(dict, status=201 if op.call("send", outside.send) == known else 202)
+
+    key = held(pay, wanted="paid")
+    preview = preview_result(person, key, result)
+    assert preview.values[-1][1] == status
+    assert status in told(decide(person, key, "succeeded", result=result))
+    assert person.get(page_of(key)).context["verdict"] == preview.verdict
+
+
+@pytest.mark.parametrize("step", ["finish", "phase", "call"])
+def test_the_preview_of_a_result_takes_no_step_and_saves_nothing(person, no_operations, outside, step):
+    effect = Mock(return_value={})
+
+    @operation("tests.pay")
+    def pay(op):
+        op.call("send", outside.send)
+        Group.objects.create(name="between the steps")
+        if step != "finish":
+            with suppress(Exception):
+                getattr(op, step)("next", effect)
+        return op.finish(effect)
+
+    key = held(pay)
+    before = IdempotencyKey.objects.values().get()
+    assert (preview_result(person, key).verdict is None) == (step != "finish")
+    assert (effect.call_count, len(outside.sent), Group.objects.count()) == (0, 1, 0)
+    assert IdempotencyKey.objects.values().get() == before
+
+
+def test_the_preview_names_the_error_of_the_operation_without_its_text(person, no_operations, outside):
+    @operation("tests.pay")
+    def pay(op):
+        op.call("send", outside.send)
+        raise ValueError("ann@example.com")
+
+    page = send_first_step(person, held(pay), "succeeded", result="{}").text
+    assert ("ValueError" in page, "ann@example.com" in page, "Tell them" in page) == (True, False, False)
+
+
+@pytest.mark.parametrize("name", ["tests.unknown", "tests.book_charge"])
+def test_the_preview_promises_no_answer_if_the_code_does_not_fit_the_record(person, name):
+    key = held(takes_no_keys)
+    IdempotencyKey.objects.update(operation=name)
+    assert preview_result(person, key).verdict is None
 
 
 @pytest.mark.parametrize("send", [decide, send_first_step])

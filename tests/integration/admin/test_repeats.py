@@ -38,7 +38,7 @@ def test_each_key_of_the_same_request_leads_to_the_other(support, alice):
         page = support.get(page_of(key))
         assert page_of(other) in page.content.decode()
         assert gap in text(page)
-        assert "undone" in text(page)
+        assert "can be meant" in text(page)
         assert "Done once" not in text(page)
 
 
@@ -52,7 +52,7 @@ def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_tim
         assert gap in text(page)
         assert page.context["verdict"].tone == "open"
         assert "look at the payments" in text(page)
-        assert "undone" not in text(page), "they may have meant both"
+        assert "can be meant" not in text(page), "they may have meant both"
         assert "the same request" not in text(page)
     call_command("idempotency", "show", "first")
     assert "second, 5 s later: 201" in capsys.readouterr().out
@@ -66,7 +66,7 @@ def test_without_an_operation_a_different_request_close_in_time_is_no_repeat(sup
         page = support.get(page_of(key))
         assert page.context["repeats"] == []
         assert page.context["verdict"].title == "Done once"
-    assert text(find(support, "", "alice")).count("no other row") == 2
+    assert text(find(support, "", "alice")).count("none found") == 2
     for arguments in (["first parcel"], ["--customer", "alice"]):
         call_command("idempotency", "show", *arguments)
         assert "other nearby" not in capsys.readouterr().out
@@ -97,7 +97,7 @@ def test_another_customer_or_endpoint_a_refusal_or_a_distant_request_is_no_repea
     assert page.context["repeats"] == []
     assert "Done once" in text(page)
     assert "All records were searched" in text(page)
-    assert text(find(support, "", "alice")).count("no other row") == 3
+    assert text(find(support, "", "alice")).count("none found") == 3
 
 
 def test_of_many_requests_of_a_caller_the_equal_one_and_the_nearest_are_listed(support, alice):
@@ -111,7 +111,7 @@ def test_of_many_requests_of_a_caller_the_equal_one_and_the_nearest_are_listed(s
 def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_to_pay_again(support, alice):
     declined, paid = (text(support.get(page_of(key))) for key in pay_twice(alice, first_status=402))
     assert "Done once" in paid
-    assert "undone" not in paid + declined
+    assert "can be meant" not in paid + declined
     assert "don't send it again" in declined
 
 
@@ -137,7 +137,7 @@ def test_events_functions_and_converted_records_are_no_repeats(support, alice):
     for changes in ({"endpoint": webhook}, {"endpoint": "shop.bill:RUN"}, {"fingerprint_scheme": SCHEME_OF_TOMBSTONES}):
         first, _second = pay_twice(alice, **changes)
         assert support.get(page_of(first)).context["repeats"] == [], changes
-    assert text(find(support, "", "alice")).count("no other row") == 6
+    assert text(find(support, "", "alice")).count("none found") == 6
 
 
 def test_a_search_for_repeats_that_ran_out_of_time_says_so_and_gives_no_verdict(support, alice, monkeypatch, capsys):
@@ -164,7 +164,7 @@ def test_show_names_the_other_key_of_the_same_request(alice, capsys):
         call_command("idempotency", "show", *arguments)
         printed = capsys.readouterr().out
         assert "second, 8 s later: 201" in printed
-        assert "undone" in printed
+        assert "can be meant" in printed
     call_command("idempotency", "show", "first", "--json")
     printed = capsys.readouterr().out
     assert f'"same_request": ["{second.pk}"]' in json.dumps(json.loads(printed))

@@ -223,11 +223,11 @@ class TestStory:
         cases = [
             (answered, "Done once", "It went through. You don't need to do it again."),
             (lambda user: answered(user, status=402), "Declined", "To try again, please start from the beginning."),
-            (lambda user: answered(user, status=302), "Sent to another page", "We are still checking"),
+            (lambda user: answered(user, status=302), "Sent to another page", "Let me look up the result"),
             (
                 lambda user: answered(user, status=200, response_headers=[["Content-Type", "text/html"]]),
                 "Answered with a page",
-                "We are still checking",
+                "Let me look up the result",
             ),
             (
                 lambda user: answered(
@@ -239,18 +239,18 @@ class TestStory:
             (
                 lambda user: answered(user, status=204, response_headers=[["HX-Redirect", "/"]], response_body=b""),
                 "Answered with a page",
-                "We are still checking",
+                "Let me look up the result",
             ),
             (
                 lambda user: answered(user, status=409, response_headers=[["X-Inertia-Location", "/"]]),
                 "Sent to another page",
-                "We are still checking",
+                "Let me look up the result",
             ),
             (lambda user: answered(user, status=202), "Accepted, and perhaps still open", "We are still checking"),
             (
                 lambda user: answered(user, status=200, response_headers=[], response_body=None),
                 "Answered without a result",
-                "We are still checking",
+                "Let me look up the result",
             ),
             (lambda user: answered(user, status=500), "Ended with an error", "Please don't try again before"),
             (
@@ -277,7 +277,7 @@ class TestStory:
     def test_after_a_refusal_other_than_402_support_looks_at_the_rows_first(self, support, alice, status):
         answered(alice, key="paid yesterday", claimed_at=timezone.now() - timedelta(hours=20), fingerprint=b"other")
         page = text(support.get(page_of(answered(alice, status=status))))
-        assert "Refused Tell them: We are still checking" in page
+        assert "Refused Tell them: We received it. Let me look up" in page
         assert "Look at your own rows first." in page
         assert "Declined" not in page
         assert "from the beginning" not in page

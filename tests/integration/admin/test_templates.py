@@ -32,6 +32,7 @@ PUBLIC = {
     "idempotencykey/events.html": set(),
     "idempotencykey/finder.html": set(),
     "idempotencykey/repeat.html": set(),
+    "idempotencykey/request_line.html": set(),
     "idempotencykey/styles.html": set(),
     "idempotencykey/task.html": set(),
     "idempotencykey/task_advice.html": set(),

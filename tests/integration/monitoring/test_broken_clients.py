@@ -131,6 +131,7 @@ def test_status_says_what_to_do(keys, endpoint):
     with suppress(CommandError):
         call_command("idempotency", "status", stdout=out)
     assert f"  {endpoint}: 5 of the last 6 records repeat" in out.getvalue()
+    assert "Equal requests can be meant" in out.getvalue()
     assert "It has to make one key for each intent" in out.getvalue()
     out = StringIO()
     with suppress(CommandError):

@@ -1,0 +1,172 @@
+"""The admin says no more about a request than its record and its history show."""
+
+from unittest.mock import Mock
+from uuid import uuid4
+
+import pytest
+from django.conf import settings
+from django.contrib.auth.models import Permission, User
+from django.test import Client
+
+from django_idempotency import IdempotencyError
+from django_idempotency.core.keys import record_id
+from django_idempotency.storage.contents import write_request_line
+from example_project.payments import operations, refunds
+from example_project.payments.models import Order, Payment
+from tests.integration.admin.search_helpers import KEY, VIEW, answered, page_of
+from tests.support.databases.records import held
+from tests.support.payments.card_payments import CardPayer, let_time_pass, record
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+from tests.support.sites.form_shop import Processor
+
+from .dashboard_helpers import LIST
+
+
+@pytest.fixture(scope="module")
+def opened(django_db_setup, django_db_blocker, tmp_path_factory):
+    with (
+        django_db_blocker.unblock(),
+        served({"DJANGO_SETTINGS_MODULE": "tests.support.sites.admin_settings"}, workers=1) as api,
+        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
+    ):
+        yield opened
+
+
+@pytest.fixture
+def browser(committed_on_server, opened):
+    """Logged in as somebody who may do everything but read bodies."""
+    staff = User.objects.create(username="staff", is_staff=True)
+    staff.user_permissions.set(Permission.objects.exclude(codename="view_body_idempotencykey"))
+    opened.resize(1280, 900)
+    opened.log_in(log_in(staff).cookies[settings.SESSION_COOKIE_NAME].value)
+    return opened
+
+
+@pytest.fixture
+def order(committed_on_server):
+    return Order.objects.create(owner=User.objects.create(username="ann"), amount=20_00)
+
+
+@pytest.fixture
+def processor(monkeypatch):
+    processor = Processor()
+    processor.replace_gateway(monkeypatch.setattr)
+    return processor
+
+
+@pytest.fixture
+def interrupted(order):
+    scope = f"auth.user:{order.owner.pk} {VIEW}"
+    line = write_request_line(scope, KEY, "POST", "/labels/secret/")
+    return held(id=record_id(scope, KEY), scope=scope, key=KEY, mode="at_most_once", response_body=line)
+
+
+def log_in(user):
+    client = Client()
+    client.force_login(user)
+    return client
+
+
+def decide(browser, key, slug, **fields):
+    browser.open(f"{LIST}{key.pk}/{slug}/")
+    for name, text in (fields | {"reason": "Looked it up."}).items():
+        browser.one(f"[name={name}]").send_keys(text)
+    submit(browser)
+
+
+def submit(browser):
+    browser.follow(browser.one(".idempotency-decision [type=submit]"))
+
+
+def test_the_preview_shows_that_a_mistyped_status_leaves_the_payment_open(browser, order, processor, tmp_path):
+    processor.faults = ["lost answer"]
+    body, headers = {"card": "good", "amount": 20_00}, {"Idempotency-Key": KEY}
+    log_in(order.owner).post(f"/api/orders/{order.pk}/pay/", body, "application/json", headers=headers)
+    let_time_pass()
+    for typed, status, verdict in (
+        ("succeeded", "201 Created", "Done once"),
+        ("succeded", "202 Accepted", "still open"),
+    ):
+        decide(browser, record(), "succeeded", result=f'{{"id": "ch_1", "status": "{typed}"}}')
+        shown = browser.one(".idempotency-preview").text
+        assert (status in shown, verdict in shown) == (True, True)
+        assert (order.status, Payment.objects.get().charge) == ("paying", "")
+    browser.look(tmp_path, "preview")
+    assert browser.one(".idempotency-preview a[href*='/order/']").text == f"Order {order.pk}"
+    submit(browser)
+    browser.look(tmp_path, "accepted")
+    assert "202 Accepted" in browser.one(".messagelist .warning").text
+
+
+def test_the_banner_after_a_result_names_the_payment_as_it_is_now(browser, monkeypatch, tmp_path):
+    monkeypatch.setattr(operations, "authorise", Mock(side_effect=TimeoutError))
+    assert CardPayer().pay().status_code == 503
+    let_time_pass()
+    decide(browser, record(), "succeeded", result='{"id": "ch_1", "status": "succeeded"}')
+    assert "reserved 42.00" in browser.one(".idempotency-preview").text
+    submit(browser)
+    browser.look(tmp_path, "banner")
+    assert "reserved" not in browser.one(".messagelist").text
+    assert "authorised 42.00" in browser.one("#main").text
+
+
+def test_a_request_that_has_run_again_after_its_release_may_have_run_twice(browser, order, interrupted, tmp_path):
+    decide(browser, interrupted, "release")
+    browser.open(page_of(answered(order.owner)))
+    browser.look(tmp_path, "released")
+    assert browser.one("#verdict").text == "It may have run twice"
+
+
+def test_resume_says_why_an_interrupted_request_stays(browser, interrupted, tmp_path):
+    browser.open(LIST)
+    browser.ask("arguments[0].click()", browser.one(".action-select"))
+    browser.one("[name=action] [value=resume_selected]").click()
+    browser.follow(browser.one(".actions [type=submit]"))
+    browser.look(tmp_path, "resume")
+    said = browser.one(".messagelist").text
+    assert ("cannot be resumed" in said, "finished" in said, "Check again" in said) == (True, False, False)
+
+
+@pytest.mark.parametrize("page", ["change", "release"])
+def test_staff_are_told_that_a_path_is_hidden_from_them(browser, interrupted, tmp_path, page):
+    browser.open(f"{LIST}{interrupted.pk}/{page}/")
+    browser.look(tmp_path, f"hidden-{page}")
+    assert "view_body_idempotencykey" in browser.one("#content").text
+    assert "/labels/secret/" not in browser.driver.page_source
+
+
+def test_a_form_that_was_answered_is_not_still_being_checked_and_cannot_be_compared(
+    browser, order, processor, tmp_path
+):
+    for _ in range(2):
+        form = {"card": "good", "amount": 20_00, "_idempotency_key": uuid4()}
+        assert log_in(order.owner).post(f"/orders/{order.pk}/pay/", form).status_code == 302
+    browser.open(f"{LIST}find/?customer=ann")
+    browser.look(tmp_path, "forms")
+    assert "Forms cannot be compared" in browser.one("#content").text
+    browser.follow(browser.one(".idempotency-found th a"))
+    browser.look(tmp_path, "redirect")
+    assert "look up the result" in browser.one(".tell").text
+
+
+def test_two_equal_scans_may_have_been_meant(browser, order, tmp_path):
+    scans = [answered(order.owner, key=key, endpoint="shop.views.scan:POST", fingerprint=b"+1") for key in "ab"]
+    browser.open(page_of(scans[0]))
+    browser.look(tmp_path, "scans")
+    assert "Equal requests can be meant" in browser.one("[aria-labelledby=repeats]").text
+
+
+def test_a_stuck_refund_is_of_no_customer_and_names_its_order_once(browser, order, processor, tmp_path):
+    Payment.objects.create(order=order, amount=20_00, status="paid", charge="ch_1")
+    processor.faults = ["lost answer"]
+    with pytest.raises(IdempotencyError):
+        refunds.refund_order(order=str(order.pk), charge="ch_1")
+    let_time_pass()
+    key = record()
+    for page in (LIST, f"{LIST}{key.pk}/sweep/", page_of(key)):
+        browser.open(page)
+        shown = browser.one("#content").text
+        assert ("Refund order" in shown, "everyone" in shown) == (True, False), page
+    browser.look(tmp_path, "refund")
+    assert browser.one("[aria-labelledby=references] a").text == f"Order {order.pk}"
