@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+_UNITS = {"day": 86_400, "hour": 3_600, "minute": 60, "second": 1}
+
 
 def number_of(n: float, one: str) -> str:
     """Return, for example, ``1 record`` or ``2,000 records``."""
@@ -11,24 +13,30 @@ def number_of(n: float, one: str) -> str:
     return f"{n:,} {noun}"
 
 
+def in_largest_unit(duration: timedelta | float) -> tuple[int, str]:
+    """Return ``(3, "hour")``: one unit is enough to recognise what takes long. It must fit at least twice."""
+    seconds = _as_seconds(duration)
+    unit = next((unit for unit, length in _UNITS.items() if seconds >= 2 * length), "second")
+    return int(seconds / _UNITS[unit]), unit
+
+
 def in_words(duration: timedelta) -> str:
-    """Return ``3 hours``: one unit is enough to recognise what takes long."""
+    """Return ``3 hours``, rounded down."""
     seconds = duration.total_seconds()
-    for unit, length in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds // length:.0f} {unit}"
-    if seconds < 1:
-        return spell_duration(round(seconds, 2))
-    return number_of(round(seconds), "second")
+    return spell_duration(round(seconds, 2)) if seconds < 1 else number_of(*in_largest_unit(seconds))
 
 
 def spell_duration(duration: timedelta | float) -> str:
     """Return ``36 hours`` or ``1.5 seconds``. Unlike ``in_words`` it is exact, as a setting or a limit must be."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    for unit, length in (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1)):
+    seconds = _as_seconds(duration)
+    for unit, length in _UNITS.items():
         if seconds and seconds % length == 0:
             return number_of(int(seconds // length), unit)
     return number_of(seconds or 0, "second")
+
+
+def _as_seconds(duration: timedelta | float) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def visible(text: str) -> str:

@@ -173,7 +173,7 @@ def _describe_stale(report: StatusReport, gauges: Gauges) -> str:
 def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, str]]:
     in_flight = str(gauges.in_flight)
     if gauges.oldest_in_flight_seconds is not None:
-        in_flight += f", the oldest for {_format_seconds(gauges.oldest_in_flight_seconds)}"
+        in_flight += f", the oldest for {format_duration(gauges.oldest_in_flight_seconds)}"
     yield "in flight", in_flight
     yield "held", str(sum(each.held for each in report.claims))
     yield "stale", _describe_stale(report, gauges)
@@ -181,7 +181,7 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
     if gauges.interrupted:
         yield "interrupted", f"{gauges.interrupted}, which end with their retention"
     if gauges.staged_tasks:
-        age = _format_seconds(gauges.oldest_task_seconds)
+        age = format_duration(gauges.oldest_task_seconds)
         yield "unsent tasks", f"{gauges.staged_tasks}, {gauges.failed_tasks} failed, the oldest for {age}"
     if gauges.given_up_tasks:
         yield "given-up tasks", str(gauges.given_up_tasks)
@@ -190,12 +190,8 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
     if gauges.size_bytes is not None:
         yield "size", f"{gauges.size_bytes / 1024**2:.1f} MiB"
     if gauges.partitions_ahead_seconds is not None:
-        yield "partitions", f"for {_format_seconds(gauges.partitions_ahead_seconds)}"
+        yield "partitions", f"for {format_duration(gauges.partitions_ahead_seconds)}"
     yield "last sweep", "unknown" if report.last_sweep is None else f"at most {format_duration(report.last_sweep)} ago"
-
-
-def _format_seconds(seconds: float) -> str:
-    return format_duration(timedelta(seconds=seconds))
 
 
 def _endpoint_lines(endpoints: Mapping[str, Sums]) -> Iterator[str]:

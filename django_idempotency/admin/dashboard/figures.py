@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from operator import itemgetter
 from typing import Any
@@ -52,7 +52,7 @@ def draw_endpoint(number: int, series: Series, begins: Sequence[str], claims: Cl
             chart("replays", _("Answered by a replay"), format_percent(series.rate), series.rates, format_percent),
             chart("409", _("409: still running"), conflicts, series.conflicts, format_number),
             chart("422", _("422: other content"), mismatches, series.mismatches, format_number),
-            chart("oldest", _("Oldest in flight"), oldest, series.oldest, _format_seconds),
+            chart("oldest", _("Oldest in flight"), oldest, series.oldest, format_duration),
         ],
         "rows": _endpoint_rows(series, begins),
     }
@@ -106,7 +106,7 @@ def _endpoint_rows(series: Series, begins: Sequence[str]) -> str:
             format_percent(rates[bar]),
             format_number(series.conflicts[bar]),
             format_number(series.mismatches[bar]),
-            "-" if age is None else _format_seconds(age),
+            "-" if age is None else format_duration(age),
         )
         rows.append(row)
     return _table_rows(rows)
@@ -265,10 +265,6 @@ def format_percent(part: float | None) -> str:
     if part is None:
         return pgettext("idempotency", "none")
     return _("%s %%") % number_format(round(part * 100, 1), 1)
-
-
-def _format_seconds(n: float) -> str:
-    return format_duration(timedelta(seconds=n))
 
 
 def _table_rows(rows: Iterable[Sequence[str]]) -> str:

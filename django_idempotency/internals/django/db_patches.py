@@ -186,4 +186,4 @@ def _report_failed_writes() -> None:
         if error is not None and (report := vars(connection).get("idempotency_on_failed_write")):
             report(error)
 
-    BaseDatabaseWrapper.rollback_exc = property(read, write)  # type: ignore[attr-defined]
+    BaseDatabaseWrapper.rollback_exc = property(read, write)  # type: ignore[assignment]

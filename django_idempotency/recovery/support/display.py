@@ -20,6 +20,7 @@ from ...core.headers import GIVEN_UP
 from ...core.progress import StepKind, given_up_in, has_answered, was_never_executed
 from ...core.scope import WITHOUT_KEY, endpoint_of
 from ...core.states import State
+from ...core.wording import in_largest_unit
 from ...models import IdempotencyKey
 from ...storage.ages import claims_by_id
 from ...storage.contents import read_progress, read_request_line, read_response
@@ -247,16 +248,10 @@ def describe_lease(key: Any) -> str:
     return _("expired %s ago") % format_duration(-left)
 
 
-def format_duration(duration: timedelta) -> str:
-    """Return ``3 h``: one unit is enough to recognise what takes long."""
-    seconds = int(duration.total_seconds())
-    if seconds < 120:
-        return _("%d s") % seconds
-    if seconds < 2 * 3600:
-        return _("%d min") % (seconds // 60)
-    if seconds < 2 * 86400:
-        return _("%d h") % (seconds // 3600)
-    return _("%d d") % (seconds // 86400)
+def format_duration(duration: timedelta | float) -> str:
+    """Return ``3 h``, translated."""
+    number, unit = in_largest_unit(duration)
+    return {"second": _("%d s"), "minute": _("%d min"), "hour": _("%d h"), "day": _("%d d")}[unit] % number
 
 
 def format_time(when: datetime) -> str:

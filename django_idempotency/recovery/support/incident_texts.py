@@ -7,9 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
 
-from django.utils import timezone
 from django.utils.formats import number_format
-from django.utils.timesince import timesince
 from django.utils.translation import gettext as _, ngettext, pgettext
 
 from ...conf import current
@@ -73,7 +71,7 @@ def _write_headline(awaited: str, groups: Sequence[UnfinishedGroup]) -> str:
         "%(number)s request has been waiting for %(awaited)s for %(age)s",
         "%(number)s requests are waiting for %(awaited)s, the oldest for %(age)s",
         number,
-    ) % {"number": _format_number(number), "awaited": awaited, "age": _spell_duration(oldest)}
+    ) % {"number": _format_number(number), "awaited": awaited, "age": format_duration(oldest)}
 
 
 def describe_trend(trend: Trend | None) -> str:
@@ -86,7 +84,7 @@ def describe_trend(trend: Trend | None) -> str:
         return _("The backlog grows by about %s a minute.") % rate
     if trend.time_left > _LONGEST_ESTIMATE:
         return _("The backlog hardly drains.")
-    left = _spell_duration(max(trend.time_left, timedelta(minutes=1)))
+    left = format_duration(max(trend.time_left, timedelta(minutes=1)))
     return _("The backlog drains by about %(rate)s a minute. Time left: about %(left)s.") % {"rate": rate, "left": left}
 
 
@@ -127,10 +125,3 @@ def _describe_deadline(left: timedelta | None) -> str:
 
 def _format_number(number: int) -> str:
     return number_format(number, force_grouping=True)
-
-
-def _spell_duration(duration: timedelta) -> str:
-    if duration < timedelta(minutes=1):
-        return _("less than a minute")
-    now = timezone.now()
-    return timesince(now - duration, now).replace("\N{NO-BREAK SPACE}", " ")

@@ -52,7 +52,7 @@ def test_status_the_dashboard_and_prometheus_name_the_bank_and_count_what_a_swee
     leave_waiting(9, sweep_after=timezone.now() + HOUR)
     leave_waiting(2, sweep_after=NEVER, claimed_at=timezone.now() - 3 * HOUR)
     records.claim()
-    headline = "508 requests are waiting for bank, the oldest for 10 minutes"
+    headline = "508 requests are waiting for bank, the oldest for 10 min"
     printed = read_status()
     assert printed.startswith(f"default: {headline}.")
     assert "incident.pay bank no_answer 510 499 2 3 h in 5 h" in printed
@@ -135,7 +135,7 @@ def test_a_sweep_records_how_many_keys_wait(db):
 
 @pytest.mark.parametrize(
     ("before", "expected"),
-    [((1, 5), "grows by"), ((10, 10), "neither grows"), ((90, 50), "Time left: about 1 min")],
+    [((1, 5), "grows by"), ((10, 10), "neither grows"), ((90, 50), "Time left: about 60 s")],
 )
 def test_status_says_whether_the_backlog_grows(db, before, expected):
     leave_waiting(10)

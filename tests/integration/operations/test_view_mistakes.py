@@ -184,11 +184,11 @@ def test_a_released_status_keeps_the_writes_of_a_phased_view_and_a_retry_repeats
 
 
 @pytest.mark.parametrize("mode", IdempotencyMode)
-def test_w029_warns_of_a_released_success_except_in_phased_mode(shop, mode):
+def test_w029_warns_of_a_released_success_in_the_modes_that_roll_it_back(shop, mode):
     protect = idempotent_view(**POLICY | {"mode": mode}, outcomes=OutcomeRules(by_status={200: Decision.RELEASE}))
     shop.serve(protect(lambda request: HttpResponse()))
     ids = [message.id for message in check_views()]
-    assert ("django_idempotency.W029" in ids) == (mode is not IdempotencyMode.PHASED)
+    assert ("django_idempotency.W029" in ids) == (mode in (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED))
 
 
 # A write after the operation.
