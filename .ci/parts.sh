@@ -26,17 +26,10 @@ OWN_DATABASE=(
     --ignore=tests/integration/example/test_postgres.py --ignore=tests/integration/example/test_processor.py
 )
 
-# The README's test command, as it stands there.
+# The README's test command, as it stands there. It installs the newest Django.
 part_readme() {
     command=$(grep -m 1 -E '^python3 .* -m pytest$' README.md)
     IDEMPOTENCY_POSTGRES=15 bash -c "$command"
-}
-
-# The same tier with the newest Django. Only this tier runs the scenarios with plain statements, as a default project does.
-part_newest() {
-    install_project
-    install_python 3.14
-    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61 -- -q
 }
 
 # The linters, the public API, the documentation and the built package.
@@ -61,11 +54,10 @@ part_other_packages() { # only with --all
     tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
-# Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
+# Every test, with the newest supported packages and with branch coverage.
 # Without --all, beyond the tier `wide` only what guards money.
 part_thorough() {
     install_project
-    install_python 3.14
     install_clusters
     install_browser
     start_brokers
@@ -74,15 +66,14 @@ part_thorough() {
         install_promtool
         install_packages gettext
     fi
-    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" "${THOROUGH[@]}"
+    IDEMPOTENCY_POSTGRES=18 tox run -e py315-django61-thorough -- -q -n3 "$(durations)" "${THOROUGH[@]}"
 }
 
-# Claims and seals with plain statements, on Django 6.0. `thorough` and `oldest` use the SQL functions.
+# Claims and seals with plain statements. `thorough` and `oldest` use the SQL functions.
 # The workers of the upgrade tests choose their path by themselves, so they would only repeat `thorough`.
 part_plain() { # only with --all
     install_project
-    install_python 3.14
-    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "$(durations)" --tier=wide \
+    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py315-django61 -- -n3 "$(durations)" --tier=wide \
         "${DATABASE_TESTS[@]}" --ignore=tests/releases/upgrade
 }
 
@@ -112,11 +103,10 @@ part_mysql() { # only with --all
     .venv/bin/python -m pytest -n3 "$(durations)" --tier=wide "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
 }
 
-# The oldest supported Python and packages, with Django 5.2. Format 1 runs every migration, so formats 4 to 7 would only
+# The oldest supported packages. Format 1 runs every migration, so formats 4 to 7 would only
 # repeat a part of that, and `thorough` opens them on PostgreSQL.
 part_oldest() { # only with --all
     install_project
-    install_python 3.10
-    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -n3 "$(durations)" -q --tier=wide \
+    IDEMPOTENCY_POSTGRES=16 tox run -e py315-lowest -- -n3 "$(durations)" -q --tier=wide \
         -k "not (from_format_4 or from_format_5 or from_format_6 or from_format_7)"
 }

@@ -24,12 +24,6 @@ install_project() {
     .venv/bin/uv pip install -q --python .venv -e ".[test]" tox
 }
 
-install_python() { # VERSION
-    if ! "python$1" --version 2>/dev/null; then
-        PATH+=:$(.venv/bin/python -m example_project.conda_forge python "$1")/bin
-    fi
-}
-
 # Run tox, and let it install with uv, which unpacks each package once for all environments.
 tox() { # COMMAND OPTION...
     local uv=$PWD/.venv/bin/uv
@@ -75,7 +69,7 @@ install_redis() { have redis-server || install_packages redis-server; }
 
 install_browser() {
     install_packages chromium chromium-driver
-    have npm || install_packages npm
+    have npm || PATH+=:$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin
 }
 
 # Only the program, without the server of Prometheus and what that depends on.

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from contextvars import ContextVar, copy_context
 from inspect import isawaitable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -26,14 +26,12 @@ from .internals.asgiref import shield_coroutines
 
 __all__ = ["acall"]
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 _of_thread: ContextVar[Sequence[BaseDatabaseWrapper]] = ContextVar("connections_of_thread", default=())
 """The connections of the thread that waits in ``to_sync``. It is empty unless DJANGO_ALLOW_ASYNC_UNSAFE is set."""
 
 
-async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def acall[**P, T](function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Await an operation or a synchronous ``@once`` function. Cancelling waits for the function to end.
 
     The result is recorded before the caller gets the cancellation, also that of ``asyncio.timeout()``. If the function
@@ -58,7 +56,7 @@ async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwar
       the occupied thread, so both would hang.
     - Call ``transaction.on_commit`` through ``sync_to_async``.
     """
-    result: _T = await to_async(lambda: awaited(function(*args, **kwargs)))()
+    result: T = await to_async(lambda: awaited(function(*args, **kwargs)))()
     return result
 
 
@@ -73,20 +71,19 @@ def awaited(result: Any) -> Any:
     return result
 
 
-def to_sync(function: Callable[..., Awaitable[_T]]) -> Callable[..., _T]:
+def to_sync[T](function: Callable[..., Awaitable[T]]) -> Callable[..., T]:
     """Return a function that runs ``function`` in the event loop, while its thread serves the queries."""
 
-    async def run(of_thread: Sequence[BaseDatabaseWrapper], /, *args: Any, **kwargs: Any) -> _T:
+    async def run(of_thread: Sequence[BaseDatabaseWrapper], /, *args: Any, **kwargs: Any) -> T:
         watch = _watch_event_loop(of_thread)
         try:
             return await function(*args, **kwargs)
         finally:
             watch.close()  # In a "with", ExitStack could assign to the exception, which a frozen dataclass refuses.
 
-    def wait(*args: Any, **kwargs: Any) -> _T:
+    def wait(*args: Any, **kwargs: Any) -> T:
         # Django refuses queries in the event loop, unless this variable is set. Only then must we watch for them.
         of_thread = connections.all() if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE") else []
-        # Wrap for each call: before asgiref 3.12, a wrapper keeps an earlier request's event loop, which WSGI closes.
         return async_to_sync(run)(of_thread, *args, **kwargs)
 
     return wait
@@ -112,19 +109,19 @@ def _refuse_beside_transaction(execute: Any, sql: str, params: Any, many: bool, 
     return execute(sql, params, many, context)
 
 
-def to_async(function: Callable[..., _T]) -> Callable[..., Awaitable[_T]]:
+def to_async[T](function: Callable[..., T]) -> Callable[..., Awaitable[T]]:
     """Return a function that runs ``function`` in the thread for queries, and always to its end.
 
     If a client hangs up, Django cancels the request. That must not end the view halfway, nor the thread that it needs.
     """
     in_thread = sync_to_async(function)
 
-    async def to_the_end(*args: Any, **kwargs: Any) -> _T:
+    async def to_the_end(*args: Any, **kwargs: Any) -> T:
         # run() replaces this by the context that its task ends with. It stays a Context, because reports of errors
         # would show the values of a dict, such as an API key.
         context = copy_context()
 
-        async def run() -> _T:
+        async def run() -> T:
             nonlocal context
             try:
                 return await in_thread(*args, **kwargs)

@@ -113,7 +113,7 @@ def _read_fields(request: Any, wanted: str) -> Any:
     # Some providers, such as Amazon SNS, send JSON as text/plain.
     try:
         return json.loads(request.body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -7,7 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from base64 import b64encode
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from importlib.util import find_spec
 from string import whitespace
 from typing import Any
@@ -171,7 +171,7 @@ class StripeSignature(_Signature):
             return False
         try:
             WebhookSignature.verify_header(body.decode(), header, secret, tolerance)
-        except (SignatureVerificationError, UnicodeError):
+        except SignatureVerificationError, UnicodeError:
             return False  # The message is not logged, because it can quote the end of the secret.
         return True
 
@@ -217,7 +217,7 @@ class StandardWebhooksSignature(_Signature):
             return False
         try:
             Webhook(secret).verify(body, _read_standard_headers(headers), json_parse=False)
-        except (WebhookVerificationError, ValueError):
+        except WebhookVerificationError, ValueError:
             return False
         return True
 
@@ -228,10 +228,10 @@ class StandardWebhooksSignature(_Signature):
             return False
         sent = _read_standard_headers(headers)
         try:
-            signed_at = datetime.fromtimestamp(float(sent["webhook-timestamp"]), timezone.utc)
+            signed_at = datetime.fromtimestamp(float(sent["webhook-timestamp"]), UTC)
             expected = Webhook(secret).sign(sent["webhook-id"], signed_at, body)
             return any(constant_time_compare(expected, each) for each in sent["webhook-signature"].split(" "))
-        except (OSError, OverflowError, ValueError):
+        except OSError, OverflowError, ValueError:
             return False
 
     def _explain_headers(self, headers: Mapping[str, str]) -> str | None:
@@ -252,7 +252,7 @@ class StandardWebhooksSignature(_Signature):
         if "svix-id" in headers and "webhook-id" not in headers:
             prefix = "svix"
         event = headers.get(f"{prefix}-id") or f"msg_{uuid4().hex}"
-        now = datetime.now(timezone.utc)
+        now = datetime.now(UTC)
         return {
             f"{prefix}-id": event,
             f"{prefix}-timestamp": str(int(now.timestamp())),

@@ -228,17 +228,12 @@ def problem_document() -> str:
     response = problem_response(error)
     headers = "\n".join(f"{name}: {value}" for name, value in response.items())
     members = ",\n".join(f"  {line}" for line in re.findall(r'"\w+": (?:"[^"]*"|\d+)', response.content.decode()))
-    status = f"HTTP/1.1 {response.status_code} {_phrase(response.status_code)}"
+    status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}"
     return f"```http\n{status}\n{headers}\n\n{{\n{members}\n}}\n```"
 
 
-def _phrase(status: int) -> str:
-    # RFC 9110 has renamed these, and Python followed in 3.13.
-    return {413: "Content Too Large", 422: "Unprocessable Content"}.get(status, HTTPStatus(status).phrase)
-
-
 def released() -> str:
-    return ", ".join(f"{each} {_phrase(each)}" for each in sorted(RELEASED_STATUSES)) + "."
+    return ", ".join(f"{each} {HTTPStatus(each).phrase}" for each in sorted(RELEASED_STATUSES)) + "."
 
 
 def never_replayed() -> str:
@@ -289,8 +284,7 @@ def api(path: str, *members: str) -> str:
     if members == ("*",):
         methods = (each for each, value in vars(target).items() if isfunction(value) and each[0] != "_")
         members = (*(each for each in attributes if each[0] != "_"), *methods)
-    # Python 3.10 gives each enumeration the same docstring.
-    parts = [_entry(name, target)] if vars(target)["__doc__"] not in (None, "An enumeration.") else []
+    parts = [_entry(name, target)] if vars(target)["__doc__"] is not None else []
     parts.append("\n".join(f"- `{each}`: {_markdown(attributes[each])}" for each in members if each in attributes))
     parts += [_entry(each, getattr(target, each)) for each in members if each not in attributes]
     return "\n\n".join(filter(None, parts))

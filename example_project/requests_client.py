@@ -25,7 +25,7 @@ def request(
         asked = ""
         try:
             response = session.request(method, url, json=body, headers={"Idempotency-Key": str(key)}, timeout=10)
-        except (requests.ConnectionError, requests.Timeout, requests.exceptions.ChunkedEncodingError):
+        except requests.ConnectionError, requests.Timeout, requests.exceptions.ChunkedEncodingError:
             if time.monotonic() >= ends_at:
                 raise
         else:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import django
 import environ
 
 from django_idempotency.schedules import beat_schedule
@@ -131,14 +130,9 @@ if STRIPE_API_KEY:
 # By default, receipts are printed to the console.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")
 MAIL_TIMEOUT = 10
-if django.VERSION >= (6, 1):
-    MAILERS: dict[str, dict[str, Any]] = {"default": {"BACKEND": MAIL_BACKEND}}
-    if MAIL_BACKEND == "django.core.mail.backends.smtp.EmailBackend":
-        MAILERS["default"]["OPTIONS"] = {"host": env.str("MAIL_HOST", default="localhost"), "timeout": MAIL_TIMEOUT}
-else:
-    EMAIL_BACKEND = MAIL_BACKEND
-    EMAIL_TIMEOUT = MAIL_TIMEOUT
-    EMAIL_HOST = env.str("MAIL_HOST", default="localhost")
+MAILERS: dict[str, dict[str, Any]] = {"default": {"BACKEND": MAIL_BACKEND}}
+if MAIL_BACKEND == "django.core.mail.backends.smtp.EmailBackend":
+    MAILERS["default"]["OPTIONS"] = {"host": env.str("MAIL_HOST", default="localhost"), "timeout": MAIL_TIMEOUT}
 
 LOGGING = {
     "version": 1,

@@ -19,6 +19,6 @@ jobs:
           fetch-depth: 0 # The upgrade test takes releases from git.
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version: "3.15"
       - run: pip install tox
       - run: tox run -e prerelease

@@ -16,22 +16,6 @@ env:
   ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
 
 jobs:
-  readme:
-    name: README, Python ${{ matrix.python }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.10", "3.11", "3.12", "3.13"]
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: ${{ matrix.python }}
-      # The line is the one in the README, so that it is the one that works.
-      - run: eval "$(grep -m 1 -E '^python3 .* -m pytest$' README.md)"
-
   list:
     runs-on: ubuntu-latest
     timeout-minutes: 5
@@ -55,7 +39,7 @@ jobs:
     runs-on: ubuntu-latest
     # .ci/run installs packages of Debian as root. Ubuntu has Chromium only as a snap.
     container:
-      image: python:3.13-bookworm
+      image: python:3.15-bookworm
       options: --shm-size=1g # PostgreSQL shares memory between its processes
     timeout-minutes: 60
     steps:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-import django
 from django.conf import settings
 from django.contrib import admin
 from django.contrib.auth import get_user_model
@@ -87,7 +86,6 @@ class KeyPages(_ModelAdmin):
     def render(self, request: HttpRequest, template: str, context: dict[str, Any]) -> TemplateResponse:
         request.current_app = self.admin_site.name
         frame = {**self.admin_site.each_context(request), "opts": self.opts}
-        frame["has_breadcrumb_list"] = django.VERSION >= (6, 1)
         return TemplateResponse(request, f"admin/django_idempotency/idempotencykey/{template}", frame | context)
 
 

@@ -209,7 +209,7 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
         """Read all columns at once. A query for a deferred one could find the record sealed, or released."""
         try:
             return self.get_queryset(request).defer(None).get(pk=object_id)
-        except (IdempotencyKey.DoesNotExist, ValidationError):
+        except IdempotencyKey.DoesNotExist, ValidationError:
             return None
 
     def get_list_display(self, request: HttpRequest) -> Any:

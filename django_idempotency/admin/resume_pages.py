@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from django import forms
 from django.contrib import admin, messages
+from django.contrib.admin import ActionLocation
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db import Error as DatabaseFailure
@@ -51,12 +52,13 @@ class ResumePages(KeyPages):
 
         return self.has_view_permission(request) and request.user.has_perm(f"django_idempotency.{SweepNow.codename}")
 
-    def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
+    def get_actions(
+        self, request: HttpRequest, action_location: ActionLocation = ActionLocation.CHANGE_LIST
+    ) -> dict[str, Any]:
         """Leave out the actions of the whole site. An export, for example, would show the bodies of answers."""
         if lists_sealed(request):
             return {}
-        location = {} if action_location is None else {"action_location": action_location}  # from Django 6.1 on
-        actions = super().get_actions(request, **location)
+        actions = super().get_actions(request, action_location=action_location)
         for name, _action in self.admin_site.actions:
             actions.pop(name, None)
         return actions

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from datetime import datetime, timezone as timezones
+from datetime import UTC, datetime
 from http.client import responses
 from typing import Any
 from uuid import UUID
@@ -310,7 +310,7 @@ def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
     names = {"system": step.get("system") or _("another system"), "step": name}
     started_at = None
     if step.get("started_at"):
-        started_at = datetime.fromtimestamp(step["started_at"], tz=timezones.utc)
+        started_at = datetime.fromtimestamp(step["started_at"], tz=UTC)
     return started_at, text % names
 
 

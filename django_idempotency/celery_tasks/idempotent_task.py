@@ -47,7 +47,7 @@ from .reports import ANSWERED, OTHER_CALL, SENT, ignore_needless_message
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 _Result = TypeVar("_Result")

@@ -6,7 +6,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from celery import shared_task
 from celery.signals import worker_process_shutdown, worker_shutting_down
@@ -24,7 +24,6 @@ from ..transactions.connecting import closed_again, drop_if_broken
 
 logger = logging.getLogger("django_idempotency")
 
-_Result = TypeVar("_Result")
 
 # A worker's child processes exit without running atexit, and would lose the counts that they have not saved yet.
 worker_process_shutdown.connect(counting.close)
@@ -118,7 +117,7 @@ def prune(database: str | None = None) -> dict[str, dict[str, int]]:
     return _on_each(database, prune_one)
 
 
-def _on_each(database: str | None, act: Callable[[str], _Result]) -> dict[str, _Result]:
+def _on_each[Result](database: str | None, act: Callable[[str], Result]) -> dict[str, Result]:
     known: tuple[str, ...] = current().DATABASES
     if database is not None and database not in known:
         raise ValueError(

@@ -446,7 +446,7 @@ class Claim:
         kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
         try:
             return repeat_if_broken(connections[self.store.alias], kept.exists)
-        except (DatabaseFailure, TransactionConflict):
+        except DatabaseFailure, TransactionConflict:
             return True
 
     def _annotate_error(self, error: IdempotencyError) -> IdempotencyError:
@@ -511,7 +511,7 @@ class Claim:
         try:
             record = repeat_if_broken(connection, lambda: self.store.find(self.row.id))
         # The last two would tell the client that nothing took effect, which is not known here.
-        except (DatabaseFailure, TransactionConflict, StoreUnavailable):
+        except DatabaseFailure, TransactionConflict, StoreUnavailable:
             raise OutcomeUnknown from error
         if record is not None and self.corrected and record.owner_token == self.corrected.owner_token:
             return None  # The rollback has restored the refusal that this request was to replace.

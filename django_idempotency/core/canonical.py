@@ -12,13 +12,11 @@ import json
 import re
 from contextlib import suppress
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
-JsonValue: TypeAlias = (
-    "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
-)
+type JsonValue = "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
 
 _ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
 """msgspec needs the hook for a subclass of ``str``, such as Django's ``SafeString``."""

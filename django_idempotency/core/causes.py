@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from enum import Enum
+from typing import Self
 
 
 class Cause(str, Enum):
@@ -67,7 +68,7 @@ class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
     stored: str
     """The value of the column."""
 
-    def __new__(cls, text: str, cause: Cause = Cause.OTHER, detail: str = "") -> Reason:  # noqa: PYI034 - Python 3.10
+    def __new__(cls, text: str, cause: Cause = Cause.OTHER, detail: str = "") -> Self:
         reason = super().__new__(cls, text)
         reason.cause = cause
         reason.detail = re.sub(r"\W", "_", detail)

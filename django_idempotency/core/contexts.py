@@ -6,22 +6,21 @@ import contextlib
 from collections.abc import Callable, Iterator
 from functools import wraps
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
+from typing import Any
 
 
-def contextmanager(function: Callable[_P, Iterator[_T]]) -> Callable[_P, contextlib.AbstractContextManager[_T, None]]:
+def contextmanager[**P, T](
+    function: Callable[P, Iterator[T]],
+) -> Callable[P, contextlib.AbstractContextManager[T, None]]:
     """Do what ``contextlib.contextmanager`` does, also for an exception that is frozen, as a dataclass can be.
 
-    From Python 3.11 on, contextlib assigns a traceback to each exception that passes. A frozen one refuses that, so the
-    exception handler of the project would get another error than its view has raised.
+    contextlib assigns a traceback to each exception that passes. A frozen one refuses that, so the exception handler
+    of the project would get another error than its view has raised.
     """
     make = contextlib.contextmanager(function)  # noqa: TID251
 
     @wraps(function)
-    def make_context(*args: _P.args, **kwargs: _P.kwargs) -> _ErrorPreservingContext:
+    def make_context(*args: P.args, **kwargs: P.kwargs) -> _ErrorPreservingContext:
         return _ErrorPreservingContext(make(*args, **kwargs))
 
     return make_context

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Protocol, TypeAlias
+from typing import Protocol
 from urllib.parse import parse_qsl
 
 from .canonical import JsonValue, canonical_json, canonicalize
@@ -37,7 +37,7 @@ FORM, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 _CHUNK = 64 * 1024
 
-_Tree: TypeAlias = "dict[str, _Tree]"
+type _Tree = "dict[str, _Tree]"
 
 
 @dataclass(frozen=True)
@@ -177,7 +177,7 @@ def _find_branch(tree: _Tree, name: str) -> _Tree | None:
     return tree
 
 
-MediaType: TypeAlias = tuple[tuple[str, str], ...]
+type MediaType = tuple[tuple[str, str], ...]
 """The name of a media type, its parameters, and headers such as Content-Encoding."""
 
 
@@ -240,7 +240,7 @@ class OpaqueBody:
     media_type: MediaType = ()
 
 
-Body: TypeAlias = EmptyBody | JsonBody | FormBody | MultipartBody | OpaqueBody
+Body = EmptyBody | JsonBody | FormBody | MultipartBody | OpaqueBody
 
 
 @dataclass
@@ -299,7 +299,7 @@ def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
     return hashlib.sha256(canonical_json(describe(content, rules, _hash_json))).digest()
 
 
-HashJson: TypeAlias = Callable[[JsonBody, FingerprintRules], str]
+type HashJson = Callable[[JsonBody, FingerprintRules], str]
 """Returns the hash of what the rules compare of a body, or raises ValueError if that has no canonical text."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 from inspect import Signature, signature
 from typing import Any
@@ -10,11 +10,7 @@ from typing import Any
 
 def signature_of(function: Callable[..., Any]) -> Signature:
     """Return a signature, even if an annotation names something that is imported only under ``TYPE_CHECKING``."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return signature(function, annotation_format=Format.FORWARDREF)
-    return signature(function)
+    return signature(function, annotation_format=Format.FORWARDREF)
 
 
 def find_defaults(of: Signature) -> dict[str, Any]:

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-def per_process(make: Callable[[], _T]) -> Callable[[], _T]:
+def per_process[T](make: Callable[[], T]) -> Callable[[], T]:
     """Return a function that returns the object of the present process, and makes it if there is none."""
     # By the id of the process, because uWSGI forks without Python's hooks. The hook helps if an id is used again.
-    made: dict[int, _T] = {}
+    made: dict[int, T] = {}
     if hasattr(os, "register_at_fork"):  # Windows does not fork.
         os.register_at_fork(after_in_child=made.clear)
 
-    def get() -> _T:
+    def get() -> T:
         process = os.getpid()
         if process in made:
             return made[process]

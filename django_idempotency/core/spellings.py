@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import MAX_PREC, Context, Decimal
 from hashlib import sha256
 from inspect import Signature
@@ -80,7 +80,7 @@ def unify(value: object) -> object:
         if isinstance(value, Decimal):
             return value.normalize(_ALL_DIGITS)
         if isinstance(value, datetime) and value.utcoffset() is not None:
-            return value.astimezone(timezone.utc)
+            return value.astimezone(UTC)
     except ArithmeticError:  # such as datetime.max in another zone
         pass
     return value

@@ -10,11 +10,10 @@ import json
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import combinations
-from typing import TypeAlias
 
 PARTS = HOST, TENANT, TENANT_HEADERS, CREDENTIAL = "host", "tenant", "tenant_headers", "credential"
 
-Tenancy: TypeAlias = tuple[tuple[str, str], ...]
+type Tenancy = tuple[tuple[str, str], ...]
 """The name and the value of each part that is compared, in the order of ``PARTS``."""
 
 

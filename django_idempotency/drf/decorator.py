@@ -29,7 +29,7 @@ one for each request, the handler would refuse to run. ``idempotent(...)`` needs
 
 
 @overload
-def idempotent(target: Decorated, /) -> Decorated: ...
+def idempotent[Decorated: Callable[..., Any]](target: Decorated, /) -> Decorated: ...
 
 
 @overload

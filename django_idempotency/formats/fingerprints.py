@@ -53,7 +53,7 @@ def fingerprint_of_format_1(request: Any, content: Content, rules: FingerprintRu
             "body": _read_body(request, content.body, rules),
         }
         return hashlib.sha256(canonical.write(document)).digest()
-    except (ValueError, RecursionError, SuspiciousOperation, MultiPartParserError):
+    except ValueError, RecursionError, SuspiciousOperation, MultiPartParserError:
         return b""
 
 

@@ -50,6 +50,6 @@ def rename_principals(keys: Any) -> None:
 def _may_have_changed(kind: str) -> bool:
     try:
         meta = apps.get_model(kind)._meta  # noqa: SLF001 - documented
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return kind.isidentifier() and not kind.islower()  # It looks like the name of a class.
     return find_root(meta) is not meta

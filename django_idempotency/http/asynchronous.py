@@ -1,7 +1,4 @@
-"""Decide whether a view is asynchronous, and whether it needs the thread of its request for a claim.
-
-Before asgiref 3.12.1, a cancelled asynchronous view can block the event loop, as at the shutdown of Daphne or Granian.
-"""
+"""Decide whether a view is asynchronous, and whether it needs the thread of its request for a claim."""
 
 from __future__ import annotations
 

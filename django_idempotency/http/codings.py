@@ -64,6 +64,6 @@ def _decompress(coding: str, packed: bytes) -> bytes | None:
             stream = zlib.decompressobj()
             body = stream.decompress(packed, _LARGEST_UNPACKED + 1)
             return body if stream.eof else None
-    except (OSError, EOFError, zlib.error):
+    except OSError, EOFError, zlib.error:
         pass  # The first client got the same bytes.
     return None

@@ -29,7 +29,7 @@ Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 
 @overload
-def idempotent_view(target: Decorated, /) -> Decorated: ...
+def idempotent_view[Decorated: Callable[..., Any]](target: Decorated, /) -> Decorated: ...
 
 
 @overload
@@ -164,5 +164,5 @@ def _wants_html(request: HttpRequest) -> bool:
     # Django takes seconds for a very long header, and raises an error for some malformed parameters in it.
     try:
         return len(request.headers.get("Accept", "")) < 1000 and request.get_preferred_type(offered) == "text/html"
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return False

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial, wraps
 from inspect import unwrap
 from types import CoroutineType, FunctionType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 from weakref import WeakSet, ref
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
@@ -138,7 +138,7 @@ class _Visit:
     def __deepcopy__(self, _: object) -> _Visit:
         return self
 
-    def __enter__(self) -> _Visit:  # noqa: PYI034 - Python 3.10 has no Self.
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

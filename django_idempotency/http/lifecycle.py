@@ -352,6 +352,6 @@ class FrameworkAdapter(Reader):
 def _hide_post_parameters(request: Any) -> None:
     """Hide all POST data in error reports. The view has not run, so ``@sensitive_post_parameters`` may not have."""
     named = getattr(request, "sensitive_post_parameters", "__ALL__")
-    # Do not replace a list by "__ALL__": in the variables of a traceback, Django 5.2 hides only named fields.
+    # Do not replace a list by "__ALL__": in the variables of a traceback, Django hides only named fields.
     every = SimpleLazyObject(lambda: [*named, *request.POST])
     request.sensitive_post_parameters = "__ALL__" if isinstance(named, str) else every

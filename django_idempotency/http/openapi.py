@@ -131,7 +131,7 @@ def with_preconditions(
     operation: dict[str, Any], method: str, *, required: bool, creates: bool, is_action: bool = False
 ) -> dict[str, Any]:
     """Return an operation with ``ETag`` and, if it changes its object, with the preconditions and their refusals."""
-    operation = _copy(operation)
+    operation = dict(_copy(operation))
     creates = creates and method == "PUT"
     responses = operation.setdefault("responses", {})
     if is_action or method in ("PUT", "PATCH", "DELETE"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Mapping
 from functools import cache
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
 from django.apps import apps
@@ -31,7 +31,7 @@ from .arguments import arguments_as_text, as_text
 from .bodies.reading import read_body
 from .first_sent import age_of, parse_first_sent, time_of_uuid7
 
-FindKey: TypeAlias = Callable[[Any], object]
+type FindKey = Callable[[Any], object]
 
 _finder_of_header = cache(from_header)
 

@@ -197,7 +197,7 @@ def _update_data(response: Any) -> HttpResponse:
     """
     try:
         set_data(response, response)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _convert(response, HttpResponse)
     return cast("HttpResponse", response)
 
@@ -211,7 +211,7 @@ class LazyData:
     def data(self) -> Any:
         try:
             return json.loads(self.unparsed)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise AttributeError("The response has no data, because its body is not the JSON that it claims.") from None
 
 

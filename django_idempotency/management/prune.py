@@ -16,7 +16,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections import Counter
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -64,7 +64,7 @@ def run(output: Output, options: Options) -> None:
 
     def prune_one(report: PruneReport) -> None:
         alias = report.database
-        now = datetime.now(timezone.utc)
+        now = datetime.now(UTC)
 
         def show(done: int, of: int) -> None:
             output.print_progress(f"{alias}: deleted {done:,} of about {max(done, of):,}")

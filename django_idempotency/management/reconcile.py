@@ -84,7 +84,7 @@ def _moment(text: str) -> datetime:
         if isinstance(span, timedelta):
             return timezone.now() - span
         moment = parse_datetime(text)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         moment = None
     if moment is None:
         raise ArgumentTypeError(f"{text!r} is neither a span such as 12h nor a date or time")

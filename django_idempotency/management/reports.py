@@ -7,7 +7,7 @@ import time
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
@@ -53,7 +53,6 @@ class DatabaseReport:
         return vars(self)
 
 
-Report = TypeVar("Report", bound=DatabaseReport)
 Item = TypeVar("Item")
 
 
@@ -144,7 +143,7 @@ def select_aliases(options: Options) -> list[str]:
     return list(named)
 
 
-def report_each(
+def report_each[Report: DatabaseReport](
     options: Options, kind: Callable[[str], Report], fill: Callable[[Report], None], *, forbidden: str | None = None
 ) -> list[Report]:
     """Fill a report for each database. If one of them fails, its report says why, and the others are done.
@@ -158,7 +157,9 @@ def report_each(
     return reports
 
 
-def fill_each(reports: Iterable[Report], fill: Callable[[Report], None], *, forbidden: str | None = None) -> None:
+def fill_each[Report: DatabaseReport](
+    reports: Iterable[Report], fill: Callable[[Report], None], *, forbidden: str | None = None
+) -> None:
     for report in reports:
         try:
             with closed_again(connections[report.database]):
@@ -168,7 +169,9 @@ def fill_each(reports: Iterable[Report], fill: Callable[[Report], None], *, forb
             drop_if_broken(connections[report.database])
 
 
-def describe_each(reports: Iterable[Report], describe: Callable[[Report], Iterable[str]]) -> Iterator[str]:
+def describe_each[Report: DatabaseReport](
+    reports: Iterable[Report], describe: Callable[[Report], Iterable[str]]
+) -> Iterator[str]:
     """Yield the lines of all reports, each after the alias of its database."""
     for report in reports:
         for line in describe(report):
@@ -192,7 +195,7 @@ def raise_errors(reports: Iterable[DatabaseReport]) -> None:
 
 
 def format_utc(moment: datetime) -> str:
-    return f"{moment.astimezone(timezone.utc):%Y-%m-%d %H:%M} UTC"
+    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def bounds(interval: Interval | None) -> dict[str, str | None]:

@@ -158,7 +158,7 @@ def _describe_unfinished(report: StatusReport) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     yield ""
     for row in rows:
-        yield "  ".join(map(str.ljust, row, widths))
+        yield "  ".join(map(str.ljust, row, widths, strict=False))
     yield ""
 
 

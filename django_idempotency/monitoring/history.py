@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django.conf import settings
@@ -86,7 +86,7 @@ def _list_marks(counts: Mapping[Line, int]) -> dict[Line, int]:
 
 
 def _adapted(connection: BaseDatabaseWrapper, minute: int) -> Any:
-    moment = datetime.fromtimestamp(minute * 60, timezone.utc)
+    moment = datetime.fromtimestamp(minute * 60, UTC)
     return connection.ops.adapt_datetimefield_value(as_stored(moment, connection.alias))
 
 
@@ -100,7 +100,7 @@ def totals(*, since: timedelta) -> dict[str, dict[str, int]]:
     if not current().COUNTS:
         return {}  # The role may have no right to read the table.
     found: defaultdict[str, dict[str, int]] = defaultdict(dict)
-    first = as_stored(datetime.now(timezone.utc) - since, current().DATABASES[0])
+    first = as_stored(datetime.now(UTC) - since, current().DATABASES[0])
     rows = _counts().filter(minute__gt=first, n__gt=0).exclude(outcome=RequestOutcome.SWEEP.value)
     for endpoint, outcome, n in (
         rows.values_list("endpoint", "outcome").annotate(Sum("n")).order_by("endpoint", "outcome")
@@ -114,7 +114,7 @@ def count_given_up(alias: str, *, since: timedelta) -> int:
 
     :raises CountsUnavailable: the counts are on another database than ``alias``, which does not answer.
     """
-    first = as_stored(datetime.now(timezone.utc) - since, current().DATABASES[0])
+    first = as_stored(datetime.now(UTC) - since, current().DATABASES[0])
     rows = _counts().filter(minute__gt=first, outcome=RequestOutcome.GIVEN_UP.value)
     with reading_counts(alias):
         return int(rows.aggregate(n=Sum("n", default=0))["n"])
@@ -171,7 +171,7 @@ def is_waiting() -> Q:
 
 def record_oldest(alias: str) -> None:
     """Record the oldest age and the waiting claims of each endpoint, unless a sweeper has done so in this minute."""
-    minute = as_stored(datetime.now(timezone.utc).replace(second=0, microsecond=0), alias)
+    minute = as_stored(datetime.now(UTC).replace(second=0, microsecond=0), alias)
     endpoints = unfinished_keys(alias).values_list(endpoint_of_scope())
     rows = endpoints.annotate(age=age_of_oldest(), waiting=Count("pk", filter=is_waiting()))
     OldestInFlight.objects.using(alias).bulk_create(
@@ -187,7 +187,7 @@ def read_waiting(alias: str, *, since: timedelta) -> dict[int, int]:
     """Return how many claims waited within the last ``since``, by the minute since the epoch."""
     if not current().COUNTS:
         return {}
-    first = as_stored(datetime.now(timezone.utc) - since, alias)
+    first = as_stored(datetime.now(UTC) - since, alias)
     readings = OldestInFlight.objects.using(alias).filter(minute__gte=first, waiting__isnull=False)
     try:
         with time_limit(alias):
@@ -200,7 +200,7 @@ def read_waiting(alias: str, *, since: timedelta) -> dict[int, int]:
 
 def delete_old(alias: str) -> None:
     """Delete what is older than :data:`KEPT_FOR`."""
-    before = as_stored(datetime.now(timezone.utc) - KEPT_FOR, alias)
+    before = as_stored(datetime.now(UTC) - KEPT_FOR, alias)
     for model in (OutcomeCount, OldestInFlight):
         # A receiver for all models, such as that of an audit log, may not expect a composite key.
         delete_without_signals(model.objects.using(alias).filter(minute__lt=before))
@@ -211,7 +211,7 @@ def coarsen(alias: str) -> None:
     connection = connections[alias]
     if connection.vendor != "postgresql":
         return
-    hour = datetime.now(timezone.utc).replace(minute=0, second=0, microsecond=0)
+    hour = datetime.now(UTC).replace(minute=0, second=0, microsecond=0)
     with connection.cursor() as cursor:
         for after, length in _COARSER:
             for statement in _COARSEN:

@@ -31,7 +31,7 @@ Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 
 @overload
-def idempotent(target: Decorated, /) -> Decorated: ...
+def idempotent[Decorated: Callable[..., Any]](target: Decorated, /) -> Decorated: ...
 
 
 @overload
@@ -75,7 +75,6 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
     async def call_and_await(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         return await call(request, *args, **kwargs)
 
-    # Before Python 3.12, decorators above would not see the mark of markcoroutinefunction().
     protected: Any = call_and_await if iscoroutinefunction(function) else call
     internals.copy_signature(function, protected)
     internals.on_declaration(protected, partial(_show_contract, policy))

@@ -400,7 +400,7 @@ class PhasedClaim(Claim):
         """If ``answer_call`` has answered the call while this attempt waited, own the key again and return the call."""
         try:
             record = self.store.find(self.row.id)
-        except (DatabaseFailure, IdempotencyError):
+        except DatabaseFailure, IdempotencyError:
             return None
         if record is None or record.progress is None or record.owner_token != token_after_answer(self.row.owner_token):
             return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec
+from typing import Any, Concatenate
 
 from asgiref.sync import iscoroutinefunction
 
@@ -31,16 +31,8 @@ from .steps import Op
 from .systems import System, check_callable, check_duration
 from .terms import agree, keep_long_enough
 
-if TYPE_CHECKING:
-    import typing_extensions
 
-    # With a default, so that a bare ``Operation`` stays a valid annotation.
-    Parameters = typing_extensions.ParamSpec("Parameters", default=...)
-else:
-    Parameters = ParamSpec("Parameters")
-
-
-class Operation(Generic[Parameters]):
+class Operation[**Parameters = ...]:
     """A declared operation.
 
     In a view in PHASED mode, call it: it runs under the key of the request. Elsewhere, it needs ``@once``.

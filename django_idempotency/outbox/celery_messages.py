@@ -81,7 +81,7 @@ def prepare(producer: Any, publication: Publication, timeout: float) -> dict[str
 
     :raises Unroutable: no queue would get it.
     """
-    arguments = publication | {"headers": dict(publication["headers"]), "confirm_timeout": timeout}
+    arguments: dict[str, Any] = {**publication, "headers": dict(publication["headers"]), "confirm_timeout": timeout}
     # The broker counts these two durations from the arrival of the message.
     age = max(0.0, time.time() - arguments.pop("captured_at"))
     if arguments.get("expiration") is not None:

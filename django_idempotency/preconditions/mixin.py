@@ -359,7 +359,7 @@ class PreconditionMixin(_Base):
             serializer.validated_data.update({each.attname: chosen for each in fields})
             with refuse_overwriting(field.model, alias):
                 getattr(self, "perform_create", type(serializer).save)(serializer)
-        except (IntegrityError, ValidationError):
+        except IntegrityError, ValidationError:
             if taken.exists():
                 raise PreconditionFailed(_EXISTS) from None
             raise

@@ -92,7 +92,7 @@ def _differs(field: Field[Any, Any], shown: object, stored: object) -> bool:
     try:
         # A view may have saved a text to a field of dates. The comparison of arrays is no bool.
         return (shown == stored) is not True and not _is_stored_as(field, shown, stored)
-    except (ValidationError, TypeError, ValueError, ArithmeticError):
+    except ValidationError, TypeError, ValueError, ArithmeticError:
         return True
 
 

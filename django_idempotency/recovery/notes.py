@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from django.apps import apps
@@ -14,10 +14,8 @@ from ..storage.backlog import is_write_conflict
 from ..transactions.ending import require_commit
 from ..transactions.silent_rollbacks import mark_beginning
 
-_Result = TypeVar("_Result")
 
-
-def unless_conflict(alias: str, write: Callable[[], _Result]) -> _Result | None:
+def unless_conflict[Result](alias: str, write: Callable[[], Result]) -> Result | None:
     """Commit what ``write`` writes. Return None if nothing is written, because somebody else was changing its rows."""
     try:
         with transaction.atomic(using=alias, durable=True):

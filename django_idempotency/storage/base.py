@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from django.conf import settings
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("django_idempotency")
 
-NEVER = datetime(9999, 1, 1, tzinfo=timezone.utc)
+NEVER = datetime(9999, 1, 1, tzinfo=UTC)
 """The ``sweep_after`` of a claim that needs review, so that no sweeper takes it over. Python has no infinite time."""
 
 
@@ -237,10 +237,7 @@ class Store(Protocol):
         ...
 
 
-_Read = TypeVar("_Read")
-
-
-def skip_unreadable(alias: str, records: Iterable[tuple[UUID, Callable[[], _Read]]]) -> list[_Read]:
+def skip_unreadable[Read](alias: str, records: Iterable[tuple[UUID, Callable[[], Read]]]) -> list[Read]:
     """Return the records that can be read, and log the others."""
     found = []
     for number, read in records:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from time import monotonic
 from typing import Any
@@ -297,7 +297,7 @@ def _claim_arguments(claim: ClaimRow) -> dict[str, Any]:
         "stale_after": None if claim.stale_after is None else f"{claim.stale_after:f}",
         "request_line": claim.request_line,
         # With a minute more, in case the clock of the database is ahead.
-        "latest": (datetime.now(timezone.utc) + timedelta(seconds=claim.retention, minutes=1)).isoformat(),
+        "latest": (datetime.now(UTC) + timedelta(seconds=claim.retention, minutes=1)).isoformat(),
     }
 
 

@@ -12,7 +12,7 @@ over a list does not.
 from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import UUID
 
@@ -265,10 +265,10 @@ class PortableStore:
         return self._delete(self._as_seen(seen).filter(Q() if whatever_happened else nothing_happened))
 
     def now(self) -> float:
-        return datetime.now(timezone.utc).timestamp()
+        return datetime.now(UTC).timestamp()
 
     def _now(self) -> datetime:
-        return as_kept(datetime.fromtimestamp(self.now(), timezone.utc))
+        return as_kept(datetime.fromtimestamp(self.now(), UTC))
 
     def find(self, id: UUID) -> Record | None:
         return _found(self._keys.filter(id=id), self._now())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from ..core.states import ClaimRow, Record, State
 from ..internals.django.querysets import delete_without_signals
@@ -16,6 +16,6 @@ def replace_record(store: Store, record: Record, claim: ClaimRow) -> bool:
     keys = IdempotencyKey.objects.using(store.alias)
     if not delete_without_signals(keys.filter(id=record.id, state=State.SEALED.value, owner_token=record.owner_token)):
         return False
-    now = as_kept(datetime.fromtimestamp(store.now(), timezone.utc))
+    now = as_kept(datetime.fromtimestamp(store.now(), UTC))
     keys.bulk_create([build_claim(claim, now)])  # It sends no signals.
     return True

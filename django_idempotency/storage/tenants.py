@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
-from typing import Any, TypeVar
+from typing import Any
 
 from django.apps import apps
 from django.db.models import Model
@@ -19,8 +19,6 @@ from django.utils.module_loading import import_string
 from ..core.contexts import contextmanager
 from ..core.errors import NeedsReview
 from ..scopes import connections_of_tenants
-
-_Result = TypeVar("_Result")
 
 
 class _Tenants:
@@ -120,6 +118,6 @@ def pack_schemas() -> bytes:
     return json.dumps(read_schemas()).encode()
 
 
-def call_in_schemas(packed: bytes, function: Callable[..., _Result], *args: object) -> _Result:
+def call_in_schemas[Result](packed: bytes, function: Callable[..., Result], *args: object) -> Result:
     with in_schemas(json.loads(packed)):
         return function(*args)

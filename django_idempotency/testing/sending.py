@@ -149,7 +149,7 @@ def _fork(act: Callable[[], HttpResponse]) -> tuple[int, Connection]:
     """Run ``act`` in a new process. ``multiprocessing`` would refuse that in ``manage.py test --parallel``."""
     reader, writer = Pipe(duplex=False)
     with warnings.catch_warnings():
-        # Python 3.12 warns if there are other threads. What they have locked stays locked here, hence the alarm.
+        # Python warns if there are other threads. What they have locked stays locked here, hence the alarm.
         warnings.simplefilter("ignore", DeprecationWarning)
         process = os.fork()
     if process:

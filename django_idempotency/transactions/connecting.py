@@ -12,7 +12,6 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from copy import copy
-from typing import TypeVar
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -24,8 +23,6 @@ from ..core.processes import per_process
 from ..internals.django import db
 from .errors import is_too_many_connections, leaves_connection_usable
 from .state import has_lost_connection
-
-Result = TypeVar("Result")
 
 
 def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
@@ -99,7 +96,7 @@ def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, con
         )
 
 
-def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
+def repeat_if_broken[Result](connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
     """Return what ``act`` returns, and call it again on a new connection if this one is broken.
 
     A connection that broke during a call to another system fails at the first statement after it. ``act`` must be safe
@@ -116,7 +113,7 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
         return _repeat_on_new_connection(connection, act)
 
 
-def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
+def _repeat_on_new_connection[Result](connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
     # After a restart of the server, PostgreSQL's pool can hand out broken connections. One that is still open works.
     bypasses_pool = connection.vendor == "postgresql" and connection.connection is None
     try:

@@ -22,7 +22,7 @@ def error_class(error: BaseException) -> str:
     cls = type(error.__cause__ or error)
     if not cls.__module__.startswith(("MySQLdb", "pymysql", "sqlite3")):  # In other errors, a number may be a value.
         return cls.__name__
-    code = _number(error) or getattr(error.__cause__, "sqlite_errorname", None)  # from Python 3.11 on
+    code = _number(error) or getattr(error.__cause__, "sqlite_errorname", None)
     return f"{cls.__name__} {code}" if code else cls.__name__
 
 

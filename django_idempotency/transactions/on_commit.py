@@ -86,7 +86,7 @@ def _run_hook(hook: Callable[[], object]) -> None:
     try:
         hit_failpoint("before_hooks")
         hook()
-    except (Exception, CancelledError):  # async_to_sync() raises the latter if its task is cancelled.
+    except Exception, CancelledError:  # async_to_sync() raises the latter if its task is cancelled.
         logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")
     finally:
         is_in_hook.reset(token)

@@ -84,7 +84,7 @@ def send(url: str, body: bytes, headers: Sequence[tuple[str, str | bytes]]) -> A
         # Ignore HTTP_PROXY, because the API runs on this machine.
         with httpx.Client(trust_env=False, timeout=300) as client:
             response = client.post(url, content=body, headers=raw)
-    except (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
+    except httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError:
         return Answer(0)
     return Answer(response.status_code, response.content, response.headers)
 

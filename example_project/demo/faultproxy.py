@@ -25,7 +25,7 @@ from io import BufferedIOBase
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 UPSTREAM_TIMEOUT = 60.0
 

@@ -37,8 +37,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from typing_extensions import Self
+    from typing import Self
 
 OLDEST_VERSION = 15
 NEWEST_VERSION = 18

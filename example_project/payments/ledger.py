@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from django.db import connection, transaction
 from django.db.models import Count, Model, Q, QuerySet, Sum
 from django.db.models.functions import Coalesce
 
 from .models import Account, CardPayment, Charge, LedgerEntry, Transfer
-
-Row = TypeVar("Row", bound=Model)
 
 
 class UnbalancedTransfer(ValueError):
@@ -79,7 +76,7 @@ def is_balanced() -> bool:
     return not unbalanced_transfers().exists()
 
 
-def lock_rows(rows: QuerySet[Row]) -> QuerySet[Row]:
+def lock_rows[Row: Model](rows: QuerySet[Row]) -> QuerySet[Row]:
     """Apply the narrowest ``select_for_update`` that the database supports."""
     features = connection.features
     # With no_key, other transactions can still insert rows that refer to the locked ones.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import pytest
@@ -14,7 +14,7 @@ from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.storage.retention.intervals import Interval
 
 DAY = timedelta(days=1)
-NOW = datetime(2026, 11, 30, 13, 17, tzinfo=timezone.utc)
+NOW = datetime(2026, 11, 30, 13, 17, tzinfo=UTC)
 
 
 def drawn(path):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 from hypothesis import given, strategies as st
@@ -70,7 +70,7 @@ def test_any_text_is_a_time_or_malformed(raw):
 @given(st.floats(-6e10, 2.5e11), st.integers(-1439, 1439))
 def test_what_python_writes_is_read(seconds, minutes):
     zone = timezone(timedelta(minutes=minutes))
-    moment = datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(seconds=seconds)
+    moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
     assert parse_first_sent(moment.astimezone(zone).isoformat()) == pytest.approx(seconds, abs=1e-3)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from itertools import pairwise
 
 import pytest
@@ -18,7 +18,6 @@ from django_idempotency.storage.retention.intervals import (
     reach_of,
 )
 
-UTC = timezone.utc
 DAY = timedelta(days=1)
 WEEK = 7 * DAY
 TICK = timedelta(microseconds=1)

@@ -65,7 +65,7 @@ def test_no_two_pairs_share_a_scope(left, right, at):
     for principal, operation in pairs:
         try:
             written.add(build_scope(principal, operation))
-        except (AnonymousScope, ValueError):
+        except AnonymousScope, ValueError:
             continue
         allowed.add((principal, operation))
     assert len(written) == len(allowed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import reduce
 from typing import Any
 
@@ -58,7 +58,7 @@ def count_requests(alias: str, shown: Range, now: datetime) -> list[Series]:
     if not current().COUNTS:
         return []
     begin = shown.begins(now.timestamp())[0]
-    since = as_stored(datetime.fromtimestamp(begin, timezone.utc), alias)
+    since = as_stored(datetime.fromtimestamp(begin, UTC), alias)
     bar = Interval(F("minute"), step=shown.step) - begin // shown.step
     counts = (
         OutcomeCount.objects.using(current().DATABASES[0]).filter(minute__gte=since, outcome__in=ANSWERED).order_by()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone as timezones
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -86,7 +86,7 @@ def show_store(pages: KeyPages, request: HttpRequest, alias: str) -> HttpRespons
         "title": _("Partitions and storage of idempotency keys"),
         "databases": _offer_databases(request, alias),
         "faults": _describe_faults(pages, alias),
-        "partitions": figures.draw_partitions(partitions, datetime.now(timezones.utc)) if partitions else None,
+        "partitions": figures.draw_partitions(partitions, datetime.now(UTC)) if partitions else None,
         "shares": None if sample is None else figures.list_shares(sample, total),
         "sampled": ngettext("%d sealed record", "%d sealed records", n) % n,
     }
@@ -186,7 +186,7 @@ def _draw_backlog(shown: Range, readings: Mapping[int, int], now: float) -> dict
 
 def _label_bars(shown: Range, now: float) -> list[str]:
     return [
-        date_format(timezone.localtime(datetime.fromtimestamp(begin, timezones.utc)), "SHORT_DATETIME_FORMAT")
+        date_format(timezone.localtime(datetime.fromtimestamp(begin, UTC)), "SHORT_DATETIME_FORMAT")
         for begin in shown.begins(now)
     ]
 
@@ -203,7 +203,7 @@ def _describe_requests(
 ) -> dict[str, Any]:
     """Return the charts of the time and the endpoint that the query string names."""
     shown = RANGES.get(request.GET.get("range", ""), DEFAULT)
-    now = datetime.now(timezones.utc)
+    now = datetime.now(UTC)
     try:
         found = data.count_requests(alias, shown, now)
     except history.CountsUnavailable:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import Enum
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from .classes import is_pydantic, list_unset, rebuild, take_apart
 from .copies import copy_deeply
@@ -35,8 +35,8 @@ from .money import MONEY_TYPES, find_money_type
 from .places import abbreviate_if_long, visit_places
 from .registry import BUILT_IN, BUILT_IN_CLASSES, ValueType, class_named, find_class_name, find_functions, type_named
 
-_Place: TypeAlias = tuple[str | int, ...]
-_CheckField: TypeAlias = Callable[[_Place], None]
+type _Place = tuple[str | int, ...]
+type _CheckField = Callable[[_Place], None]
 
 KEPT_IN_CLASSES = (tuple, set, frozenset)
 """These keep their type in the fields of a class that is registered without functions."""

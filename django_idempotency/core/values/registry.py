@@ -8,14 +8,12 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from ..errors import LoggableError
 from .classes import can_rebuild
-
-Value = TypeVar("Value")
 
 
 class UnknownType(LoggableError, LookupError):
@@ -82,7 +80,7 @@ BUILT_IN = {known.name: known for known in BUILT_IN_CLASSES.values()}
 _types: dict[type, ValueType | str] = {**BUILT_IN_CLASSES}
 
 
-def register_type(
+def register_type[Value](
     cls: type[Value],
     name: str,
     *,

@@ -42,7 +42,7 @@ def _read_paths(body: Body) -> Iterator[str]:
     elif isinstance(body, JsonBody) and len(body.raw) <= _LARGEST_JSON:
         try:
             pending = [("", json.loads(body.raw))]
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return
         while pending:
             prefix, value = pending.pop()

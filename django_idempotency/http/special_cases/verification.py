@@ -46,7 +46,7 @@ def require_signature(plan: Plan, request: HttpRequest, view_request: Any) -> No
             raise MalformedBody(BROKEN_OFF) from error
         if isinstance(error, DatabaseFailure):
             refuse_outage(error)
-        raise error  # noqa: TRY201 - On Python 3.10, a bare raise would bring the traceback back.
+        raise
     if not is_valid:
         raise InvalidSignature
 

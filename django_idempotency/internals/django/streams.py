@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from tempfile import SpooledTemporaryFile
-from typing import Any, TypeVar
+from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -29,8 +29,6 @@ from ...core.errors import MalformedKey, without_arguments
 from .form_limits import FORM_TOO_LARGE, refuse_large_form
 from .lengths import BROKEN_OFF, ends_early, find_least_length, has_broken_off, is_cut_off, read_length
 from .requests import find_uploads, is_parsed_from_stream
-
-_T = TypeVar("_T")
 
 _CHUNK = 64 * 1024
 
@@ -62,7 +60,7 @@ class _UnreadBody:
         self.beginning: Any = None
         """What was read of a form until it was refused. A second attempt to read it goes on from there."""
 
-    @cached_property  # Before Python 3.12, that of functools would let all uploads wait for one lock.
+    @cached_property
     def file(self) -> Any:
         """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
         file = self._open_file() if self.beginning is None else self.beginning
@@ -160,7 +158,7 @@ def stop_buffering(request: HttpRequest) -> None:
         request._stream = stream.source
 
 
-def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
+def peek[T](request: Any, read: Callable[[Any], T]) -> T | None:
     """Call ``read`` with a file that has the whole body, and leave that to the view. None if the stream is consumed.
 
     :raises UnreadablePostError: a part of the body is missing.
@@ -187,7 +185,7 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
     return found
 
 
-def _peek_behind_wrapper(kept: Any, read: Callable[[Any], _T]) -> _T:
+def _peek_behind_wrapper[T](kept: Any, read: Callable[[Any], T]) -> T:
     """Call ``read`` with the copy of the body, and leave the position in it as it is.
 
     A permission may have read it through a wrapper, such as a GzipFile, which cannot be rewound.
@@ -207,7 +205,7 @@ def _has_stand_in(request: Any) -> bool:
     return is_kept or not getattr(request, "_read_started", False)
 
 
-def call_and_rewind(request: HttpRequest, view_request: Any, function: Callable[..., _T], *args: Any) -> _T:
+def call_and_rewind[T](request: HttpRequest, view_request: Any, function: Callable[..., T], *args: Any) -> T:
     """Call code of the project, which may read the body. The view can read it as if nobody had.
 
     :raises UnreadablePostError: the connection has broken during an earlier read.

@@ -116,7 +116,7 @@ def _field(label: str) -> Field[Any, Any]:
     model, _, name = label.rpartition(".")
     try:
         field = apps.get_model(model)._meta.get_field(name)  # noqa: SLF001 - documented
-    except (LookupError, ValueError, FieldDoesNotExist):
+    except LookupError, ValueError, FieldDoesNotExist:
         field = None
     if not isinstance(field, Field) or not field.concrete or field.many_to_many:
         raise CommandError(f"--field {label} names no column. Write it as in payments.CardPayment.reference.")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -51,7 +51,7 @@ def enqueue_job(original: Callable[..., Any], queue: Any, job: Any, *args: Any, 
         return original(queue, job, **options)
     if not _must_defer(queue, options) or _is_duplicate(job, options):
         return common.send_now(partial(original, queue, job, **options))
-    job.enqueued_at = datetime.now(timezone.utc)
+    job.enqueued_at = datetime.now(UTC)
     return _defer(queue, job, None, options)
 
 
@@ -135,7 +135,7 @@ def read(
         elif due is None:
             Queue.enqueue_job(queue, job, **options)
         else:
-            Queue.schedule_job(queue, job, datetime.fromtimestamp(due, timezone.utc), **options)
+            Queue.schedule_job(queue, job, datetime.fromtimestamp(due, UTC), **options)
         if draft not in (None, job.key):
             with suppress(RedisError):  # The job is sent, and the draft expires.
                 queue.connection.delete(draft)

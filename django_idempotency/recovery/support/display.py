@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone as timezones
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
@@ -102,7 +102,7 @@ def _describe_call(name: str, step: dict[str, Any]) -> str:
         sends = step["sends"]
         parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)
     if step.get("started_at"):
-        started_at = datetime.fromtimestamp(step["started_at"], tz=timezones.utc)
+        started_at = datetime.fromtimestamp(step["started_at"], tz=UTC)
         parts.append(_("first on %s") % format_time(started_at))
     if step.get("key"):
         parts.append(_("under the key %s") % step["key"])
@@ -151,7 +151,7 @@ def describe_caller(key: IdempotencyKey) -> str:
     kind, _colon, number = caller.partition(":")
     try:
         model = apps.get_model(kind)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return _shorten(caller)
     name = model._meta.verbose_name  # noqa: SLF001 - documented
     if hasattr(model, "USERNAME_FIELD"):

@@ -6,10 +6,10 @@ Each partition holds the sealed records that expire in one *interval* of whole d
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY = timedelta(days=1)
 
 # The more partitions there are, the slower is a claim (half as fast with 32 as with 9). So a longer retention gets

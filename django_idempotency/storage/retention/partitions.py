@@ -8,7 +8,7 @@ There is no default partition, because PostgreSQL cannot detach partitions concu
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -143,11 +143,11 @@ def read_clock(connection: BaseDatabaseWrapper) -> datetime:
 
 def utc(epoch: Any) -> datetime:
     # Times are read as numbers, because Django returns naive local times where USE_TZ is off.
-    return datetime.fromtimestamp(min(max(float(epoch), _FIRST), _LAST), timezone.utc)
+    return datetime.fromtimestamp(min(max(float(epoch), _FIRST), _LAST), UTC)
 
 
 # Stand for the ends of a partition that has none. Python knows only four-digit years, in every time zone.
-_FIRST, _LAST = (datetime(year, 7, 1, tzinfo=timezone.utc).timestamp() for year in (1, 9999))
+_FIRST, _LAST = (datetime(year, 7, 1, tzinfo=UTC).timestamp() for year in (1, 9999))
 
 
 # --- create ---

@@ -13,7 +13,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from enum import Enum
 
 from django.db import Error as DatabaseFailure, connections, transaction
@@ -235,7 +235,7 @@ def _in_one_line(error: DatabaseFailure) -> str:
 def find_last_expiry(alias: str) -> datetime:
     """Return the latest ``expires_at`` of the rows that may be deleted now."""
     # The earlier time of two clocks, as for partitions: one of them may have jumped ahead.
-    now = min(utc(store_for(alias).now()), datetime.now(timezone.utc))
+    now = min(utc(store_for(alias).now()), datetime.now(UTC))
     return as_kept(now - MARGIN)
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django.db import Error as DatabaseFailure
@@ -80,7 +80,7 @@ def _is_pooled(connection: BaseDatabaseWrapper, cursor: Any) -> bool:
 
 def trusted_now(connection: BaseDatabaseWrapper) -> datetime:
     """Return the earlier time of two clocks, the database's and this machine's: one of them may have jumped ahead."""
-    return min(read_clock(connection), datetime.now(timezone.utc))
+    return min(read_clock(connection), datetime.now(UTC))
 
 
 def holds_unexpired(connection: BaseDatabaseWrapper, name: str) -> bool:

@@ -145,6 +145,6 @@ def _is_usable(connection: Any) -> bool:
         return False
     try:
         connection.cursor().close()
-    except (AssertionError, RuntimeError):  # Django and pytest-django deny the test this database.
+    except AssertionError, RuntimeError:  # Django and pytest-django deny the test this database.
         return False
     return True

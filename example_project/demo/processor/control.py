@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from .faults import Fault, Planned
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 TIMEOUT = 30.0
 

@@ -9,14 +9,12 @@ from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from .faults import Planned
 from .service import Call, Service
 from .store import Answer, Parameters, RefundParameters
-
-Parsed = TypeVar("Parsed")
 
 NOT_FOUND = Answer(404, {"error": "not_found"})
 
@@ -155,13 +153,13 @@ def _parse_fault(item: Any) -> Planned:
     return _parse_object(Planned, item)
 
 
-def _parse_object(kind: Callable[..., Parsed], fields: Any) -> Parsed:
+def _parse_object[Parsed](kind: Callable[..., Parsed], fields: Any) -> Parsed:
     if not isinstance(fields, dict):
         raise Refused(422, "a JSON object is expected")
     return _parse_or_refuse(lambda value: kind(**value), fields, status=422)
 
 
-def _parse_or_refuse(parse: Callable[[Any], Parsed], value: Any, *, status: int = 400) -> Parsed:
+def _parse_or_refuse[Parsed](parse: Callable[[Any], Parsed], value: Any, *, status: int = 400) -> Parsed:
     try:
         return parse(value)
     except (TypeError, ValueError) as error:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -232,5 +232,5 @@ def _record_effect(database: sqlite3.Connection, kind: str, charge_id: str, requ
 
 
 def _as_json(charge: sqlite3.Row) -> dict[str, Any]:
-    created_at = datetime.fromtimestamp(charge["created_at"], tz=timezone.utc)
+    created_at = datetime.fromtimestamp(charge["created_at"], tz=UTC)
     return {**dict(charge), "created_at": created_at.isoformat()}

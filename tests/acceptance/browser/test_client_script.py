@@ -12,7 +12,7 @@ from tests.support.processes.browser import browsing, find_program
 from tests.support.processes.servers import served
 
 
-@pytest.fixture(scope="module", params=["ky@1.14.3", "ky@2.2.0"])
+@pytest.fixture(scope="module", params=["ky@1.14.3", "ky@2.3.0"])
 def opened(request, django_db_setup, django_db_blocker, tmp_path_factory):
     folder = tmp_path_factory.mktemp("npm")
     # Not by --prefix, with which npm misses its global settings, such as the certificates of a proxy.

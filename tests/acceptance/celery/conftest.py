@@ -18,7 +18,7 @@ from tests.support.processes.brokers import KINDS, Broker, broker_of
 from tests.support.processes.servers import url_of_tests
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class CeleryProcess:

@@ -2,7 +2,7 @@
 
 import time
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone as zones
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from unittest.mock import Mock
 from uuid import uuid4
@@ -402,7 +402,7 @@ def test_an_overdue_task_that_the_check_cannot_import_is_reported(worker):
 @pytest.mark.parametrize("is_retry", [False, True])
 def test_an_eta_without_a_time_zone_is_in_utc_as_for_celery(worker, settings, zone, is_retry):
     settings.TIME_ZONE = zone
-    eta = datetime.now(zones.utc).replace(tzinfo=None) + timedelta(hours=1)
+    eta = datetime.now(UTC).replace(tzinfo=None) + timedelta(hours=1)
     mail.side_effect = lambda: receipt.retry(eta=eta)
     stage(receipt if is_retry else receipt.s().set(eta=eta))
     if is_retry:

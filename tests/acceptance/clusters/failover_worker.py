@@ -102,7 +102,7 @@ def serve(act, intent):
     close_old_connections()
     try:
         return act(intent)
-    except (OutcomeUnknown, StoreUnavailable):
+    except OutcomeUnknown, StoreUnavailable:
         return 503  # as a view would answer
     except Error as error:
         return [type(error).__name__]

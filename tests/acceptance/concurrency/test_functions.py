@@ -33,7 +33,7 @@ def try_to(invoice, order=7):
     """Return the result, or {} if a duplicate is running, or has taken over while this thread was kept waiting."""
     try:
         return invoice(order)
-    except (InProgress, LeaseLost):
+    except InProgress, LeaseLost:
         return {}
 
 

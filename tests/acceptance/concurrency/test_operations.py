@@ -228,7 +228,7 @@ def test_no_renewal_is_left_behind_by_any_end(crowd, outside):
     for how in ("before", "between", "unfinished", "end", "fine", "silent"):
         try:
             run_once(called, scope="crowd", key=how, parameters={"how": how})
-        except (ZeroDivisionError, OutcomeUnknown):
+        except ZeroDivisionError, OutcomeUnknown:
             assert how != "fine"
         assert not _renewer()._renewals, how
 

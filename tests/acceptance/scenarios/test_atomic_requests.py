@@ -231,7 +231,7 @@ class TestInFrontOfTheView:
             effect("a credit")
             try:
                 return view(request, **arguments)
-            except (IntegrityError, LookupError):
+            except IntegrityError, LookupError:
                 return JsonResponse({}, status=400)
 
         site.add(with_errors_as_json)

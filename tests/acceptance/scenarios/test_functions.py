@@ -524,7 +524,6 @@ class TestWithinATransaction:
 
 
 @pytest.mark.wide
-@pytest.mark.skipif("sys.version_info < (3, 14)", reason="annotations are lazy from Python 3.14 on")
 def test_an_annotation_may_name_what_only_a_type_checker_imports():
     names = {"__name__": __name__}
     exec(compile("def bill(order: Order): return order", __file__, "exec", dont_inherit=True), names)

@@ -131,12 +131,10 @@ def test_reports_of_errors_that_show_local_variables_show_no_body(site, case, wa
                     assert "4111-1111" not in repr(value), (entry, variable)
 
 
-# Django 5.2 wants these pairs, and 6.0 says that addresses are enough.
-@pytest.mark.filterwarnings("ignore:Using .name, address. pairs")
 @pytest.mark.full
 def test_mails_about_errors_before_the_view_show_no_form(site, settings, monkeypatch, mailoutbox):
     """Only the view says which fields are sensitive."""
-    settings.ADMINS = [("ann", "ann@example.com")]
+    settings.ADMINS = ["ann@example.com"]
     logger = logging.getLogger("django.request")
     monkeypatch.setattr(logger, "disabled", False)
     monkeypatch.setattr(logger, "handlers", [AdminEmailHandler()])

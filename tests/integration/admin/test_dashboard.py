@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone as timezones
+from datetime import UTC, datetime, timedelta
 from html import unescape
 
 import pytest
@@ -332,7 +332,7 @@ class TestStorage:
 class TestPartitions:
     """What is said of each follows from what a pruner would do."""
 
-    NOW = datetime(2026, 12, 1, 12, tzinfo=timezones.utc)
+    NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
 
     def said(self, **changes):
         today = Interval(self.NOW - timedelta(hours=12), self.NOW + timedelta(hours=12))

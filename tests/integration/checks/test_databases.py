@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.core.management import call_command
@@ -285,7 +285,7 @@ def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_ref
     """What the check says, and what a process does that has just looked at the partitions."""
     retention, longest = timedelta(days=retention), timedelta(days=longest)
     settings.IDEMPOTENCY = {"RETENTION": retention, "MAX_RETENTION": longest}
-    made_at = datetime(2026, 12, 1, 8, 1, tzinfo=timezone.utc)
+    made_at = datetime(2026, 12, 1, 8, 1, tzinfo=UTC)
     until = reach_of(find_missing([], made_at, longest), made_at)
 
     def said(now, *, may_create=False):

@@ -101,7 +101,6 @@ def test_the_log_says_that_sqlite_is_locked(keys, rival, begin, caplog):
 
 @pytest.mark.wide
 @on_sqlite
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="the errors of sqlite3 have no code yet")
 def test_the_log_has_the_code_of_an_error_of_sqlite(keys, begin, caplog):
     """Such as that of a full disk, which no check reports."""
     connections[keys.alias].cursor().execute("PRAGMA query_only = on")

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from uuid import UUID
@@ -36,7 +36,7 @@ VALUES = [
     date(2026, 12, 1),
     time(1, 2, 3, 4),
     datetime.fromisoformat("2026-12-01T01:02:03.000004"),
-    datetime(2026, 12, 1, tzinfo=timezone.utc),
+    datetime(2026, 12, 1, tzinfo=UTC),
     datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
     timedelta(microseconds=-1),
     timedelta.max,

@@ -14,7 +14,6 @@ from smtplib import SMTPServerDisconnected
 from types import SimpleNamespace
 from unittest.mock import DEFAULT, Mock, patch
 
-import django
 import pytest
 from celery.exceptions import Retry
 from django.core.mail import send_mail
@@ -54,10 +53,7 @@ def mails(settings):
     with socketserver.TCPServer(("127.0.0.1", 0), HangsUpOnce) as server:
         server.mails, server.has_hung_up = [], False
         backend, (host, port) = "django.core.mail.backends.smtp.EmailBackend", server.server_address
-        if django.VERSION >= (6, 1):
-            settings.MAILERS = {"default": {"BACKEND": backend, "OPTIONS": {"host": host, "port": port}}}
-        else:
-            settings.EMAIL_BACKEND, settings.EMAIL_HOST, settings.EMAIL_PORT = backend, host, port
+        settings.MAILERS = {"default": {"BACKEND": backend, "OPTIONS": {"host": host, "port": port}}}
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         yield server.mails
         server.shutdown()

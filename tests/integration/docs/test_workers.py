@@ -7,7 +7,6 @@ from functools import cache
 from types import ModuleType, SimpleNamespace
 from unittest.mock import Mock
 
-import django
 import pytest
 from django.contrib.auth.models import Group
 
@@ -18,9 +17,7 @@ from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
 
 PAGE = (REPOSITORY / "docs/how-to/tasks.md").read_text(encoding="utf-8")
 
-HAS_TASKS = django.VERSION >= (6,)
 # A plain machine with an older Django skips nothing in the first tier.
-of_django_6 = [] if HAS_TASKS else [pytest.mark.full, pytest.mark.skip(reason="django.tasks came with Django 6")]
 
 pytestmark = pytest.mark.django_db
 
@@ -60,8 +57,6 @@ def test_within_a_transaction_it_is_sent_by_the_commit(django_capture_on_commit_
 
 
 class TestDjangoTasks:
-    pytestmark = of_django_6
-
     def test_the_task_takes_effect_once(self):
         invoice = shop("Django's own tasks").invoice
         first, second = (invoice.enqueue(7, 100).return_value for _ in range(2))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from io import StringIO
 
 import pytest
@@ -48,7 +48,7 @@ def test_it_says_what_went_and_how_much_of_it(lab, alias):
     (line, summary), beside, failure = prune()
     assert line.startswith(f"{alias}: {name} to {past(2).upper:%Y-%m-%d} 00:00 UTC: dropped, about 12 records, ")
     assert "kB: everything in it expired " in line
-    tomorrow = f"{datetime.now(timezone.utc) + timedelta(days=1):%Y-%m-%d}"
+    tomorrow = f"{datetime.now(UTC) + timedelta(days=1):%Y-%m-%d}"
     assert summary.startswith(f"{alias}: 1 dropped, ")
     assert summary.endswith(f" in use, the first until {tomorrow} 00:00 UTC")
     assert (beside, failure) == ("", None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.db import OperationalError, connections
@@ -37,7 +37,7 @@ def lines(alias):
 
 
 def at(minute):
-    return datetime.fromtimestamp(minute * 60, timezone.utc)
+    return datetime.fromtimestamp(minute * 60, UTC)
 
 
 @on_both_stores
@@ -112,7 +112,7 @@ def test_processes_that_add_to_the_same_lines_do_not_stop_each_other(backend, al
 @on_both_stores
 def test_a_sweeper_forgets_what_is_older_than_its_retention(alias, monkeypatch):
     monkeypatch.setattr(history, "KEPT_FOR", timedelta(hours=1))
-    now = int(datetime.now(timezone.utc).timestamp() // 60)
+    now = int(datetime.now(UTC).timestamp() // 60)
     history.add_counts(connections[alias], {(now - age, "a", "new"): 1 for age in (0, 58, 62, 90)})
     history.delete_old(alias)
     assert [minute for minute, *_ in lines(alias)] == [at(now - 58), at(now)]

@@ -7,13 +7,13 @@ from threading import Event
 from unittest.mock import patch
 from uuid import uuid4
 
-import django
 import pytest
 from celery import Celery, chain
 from celery.contrib.django.task import DjangoTask
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
+from django.tasks import task
 from django.urls import reverse
 from django.utils import timezone
 
@@ -64,12 +64,9 @@ def pickled_note(value):
 def debounced(): ...
 
 
-if django.VERSION >= (6, 0):
-    from django.tasks import task
-
-    @task(takes_context=True)
-    def django_note(context, text, staged_id):
-        delivered.append((text, staged_id))
+@task(takes_context=True)
+def django_note(context, text, staged_id):
+    delivered.append((text, staged_id))
 
 
 @pytest.fixture(autouse=True)
@@ -144,7 +141,6 @@ def test_what_cannot_be_sent_is_refused_when_staged():
     assert not StagedTask.objects.exists()
 
 
-@pytest.mark.skipif(django.VERSION < (6, 0), reason="django.tasks is new in 6.0")
 def test_a_sweep_sends_a_task_of_django_under_its_id():
     staged_id = leave("a", django_note.using(priority=5))
     assert send_due("default") == {"tasks_sent": 1}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import psycopg
@@ -187,7 +187,7 @@ def test_a_partition_without_a_beginning_goes_after_its_end(lab, beginning):
 
 def test_one_clock_that_jumps_ahead_drops_nothing(lab, monkeypatch):
     Keys(lab.aliases[0]).sealed(new_claim())
-    ahead = datetime.now(timezone.utc) + 40 * DAY
+    ahead = datetime.now(UTC) + 40 * DAY
     with monkeypatch.context() as patched:
         patched.setattr(removal, "read_clock", lambda connection: ahead)
         assert fates(lab) == {}, "the database's"
@@ -617,7 +617,7 @@ def test_a_record_that_is_sealed_into_a_partition_that_is_due_is_waited_for(lab,
     owner = Keys(lab.session())
     with owner.atomic():
         claim = owner.own(new_claim())
-        owner.seal(claim, retention=(past(2).lower + DAY / 2 - datetime.now(timezone.utc)).total_seconds())
+        owner.seal(claim, retention=(past(2).lower + DAY / 2 - datetime.now(UTC)).total_seconds())
         pruner = crowd.start(fates, lab, lab.session())
         lab.until_waiting()
         assert is_there(lab, name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from asyncio import CancelledError
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from functools import partial, wraps
 from importlib.util import find_spec, module_from_spec
@@ -185,7 +185,7 @@ class TestDelivery:
 
     def test_what_passes_is_tried_again_after_the_time_that_the_error_names(self, worker):
         worker.declare(raising(InProgress(retry_after=20.0)), "busy").delay(7)
-        before = datetime.now(timezone.utc)
+        before = datetime.now(UTC)
         with pytest.raises(Retry):
             worker.work()
         due = datetime.fromisoformat(worker.next().headers["eta"])
@@ -267,7 +267,7 @@ class TestDelivery:
 
     def test_a_retry_at_a_time_counts_as_the_pause_until_then(self, worker):
         def poll(self, order):
-            raise self.retry(eta=datetime.now(timezone.utc) + timedelta(seconds=40))
+            raise self.retry(eta=datetime.now(UTC) + timedelta(seconds=40))
 
         worker.declare(poll, "punctual", bind=True, give_up_after=timedelta(seconds=60)).delay(7)
         for end in (Retry, Retry, MaxRetriesExceededError):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
@@ -179,7 +179,7 @@ class TestSchedule:
         sent = Counter()
         app = Celery(set_as_current=False)
         for minute in range(12 * 60):
-            app.now = Mock(return_value=datetime(2027, 1, 1, tzinfo=timezone.utc) + timedelta(minutes=minute))
+            app.now = Mock(return_value=datetime(2027, 1, 1, tzinfo=UTC) + timedelta(minutes=minute))
             if minute % 40 == 0:
                 entries = {name: ScheduleEntry(app=app, **entry) for name, entry in beat_schedule().items()}
             for name, entry in entries.items():

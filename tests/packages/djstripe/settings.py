@@ -1,10 +1,5 @@
-import warnings
-
 from example_project.settings import *  # noqa: F403
 from example_project.settings import INSTALLED_APPS
-
-# Django 5.2 warns of a form in the admin of dj-stripe.
-warnings.filterwarnings("ignore", "The default scheme will be changed")
 
 INSTALLED_APPS = [*INSTALLED_APPS, "djstripe"]
 DJSTRIPE_FOREIGN_KEY_TO_FIELD = "id"

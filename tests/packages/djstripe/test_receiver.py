@@ -1,6 +1,6 @@
 """The receiver of the Checkout guide, behind the webhook view of dj-stripe."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from importlib import import_module
 from unittest.mock import patch
 
@@ -42,7 +42,7 @@ def test_djstripe_fulfils_on_redelivery_after_the_receiver_has_failed(shop):
 
 def test_djstripe_extends_a_subscription_by_an_invoice_with_two_event_ids(shop):
     shop.start("club")
-    end = datetime(2027, 2, 1, tzinfo=timezone.utc)
+    end = datetime(2027, 2, 1, tzinfo=UTC)
     shop.stripe.change(shop.stripe.pay_invoice("subscription_cycle", (2000, end)), "paid")
     shop.deliver()
     assert Event.objects.filter(type="invoice.paid").count() == 2

@@ -3,10 +3,10 @@
 import re
 from collections.abc import Mapping
 from functools import cache
-from typing import get_args
+from typing import get_args, get_type_hints
 
 from stripe import StripeContext, params
-from typing_extensions import get_type_hints, is_typeddict
+from typing_extensions import is_typeddict
 
 TYPES = {
     "customer": params.CustomerCreateParams,

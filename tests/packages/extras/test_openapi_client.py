@@ -28,7 +28,6 @@ from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 
 pytestmark = [
-    pytest.mark.skipif(sys.version_info < (3, 11), reason="openapi-python-client needs Python 3.11."),
     pytest.mark.django_db(transaction=True),
 ]
 

@@ -6,7 +6,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from uuid import uuid4
 
-import django
 import pytest
 from django.db import connection
 
@@ -59,14 +58,8 @@ def order():
     return uuid4().hex
 
 
-def require_django_tasks(way):
-    if "django.tasks" in way and django.VERSION < (6, 0):
-        pytest.skip("django.tasks is new in 6.0")
-
-
 @pytest.mark.parametrize("way", STARTS)
 def test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row(shop, way, order):
-    require_django_tasks(way)
     assert shop.post(way, order, status=500)["status"] == 500
     assert [shop.post(way, order)["replayed"] for _ in range(2)] == [False, True]
     eventually(lambda: shop.redis.exists(f"runs:{order}"), "the task has run")
@@ -104,7 +97,6 @@ def test_a_sweep_sends_the_task_after_an_outage_at_the_commit(shop, way, in_hook
 
 @pytest.mark.parametrize("way", WAITS)
 def test_a_view_that_waits_for_its_task_gets_the_result(shop, way, order):
-    require_django_tasks(way)
     assert shop.post(way, order)["result"] == order
     assert shop.call("list_rows") == []
 

@@ -3,7 +3,7 @@
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from threading import Barrier, Event, get_ident
 from unittest.mock import Mock
 
@@ -22,7 +22,7 @@ from .stripe_stand_in import error
 pytestmark = pytest.mark.full
 
 BUSY = error(429, "rate_limit")
-JANUARY, FEBRUARY, MARCH = (datetime(2027, month, 15, tzinfo=timezone.utc) for month in (1, 2, 3))
+JANUARY, FEBRUARY, MARCH = (datetime(2027, month, 15, tzinfo=UTC) for month in (1, 2, 3))
 BY_SESSION = ("--column=Checkout Session ID", "--field=bookshop.Payment.paid_by")
 
 

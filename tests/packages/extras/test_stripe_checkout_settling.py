@@ -1,6 +1,6 @@
 """The guide to Checkout: payments that stay open, a changed cart, and disputes."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.contrib.auth.models import User
@@ -119,7 +119,7 @@ def test_the_job_reports_an_attempt_without_a_session_after_a_day_and_leaves_it(
 
 def test_the_job_records_a_paid_invoice_whose_event_is_lost_and_skips_those_of_other_sales(shop, caplog):
     shop.start("club")
-    end = datetime(2027, 2, 15, tzinfo=timezone.utc)
+    end = datetime(2027, 2, 15, tzinfo=UTC)
     shop.stripe.pay_invoice("subscription_cycle", (2000, end))
     shop.stripe.pay_invoice("subscription_cycle", (2000, end + timedelta(days=28)))["status"] = "open"
     shop.stripe.pay_invoice("manual", (2000, end))["parent"] = None

@@ -1,7 +1,7 @@
 """The bookshop's orders, while staff, old tabs and the shop's other code act on them too."""
 
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from threading import Barrier
 from unittest.mock import patch
 from uuid import uuid4
@@ -69,7 +69,7 @@ def test_the_customer_gets_what_was_paid_for_although_an_old_cart_was_saved_mean
 def test_the_save_of_an_old_copy_does_not_shorten_a_subscription(shop):
     shop.start("club")
     old_copy = Order.objects.get()
-    end = datetime(2027, 2, 15, tzinfo=timezone.utc)
+    end = datetime(2027, 2, 15, tzinfo=UTC)
     shop.stripe.pay_invoice("subscription_cycle", (1500, end))
     shop.deliver()
     old_copy.save()
@@ -168,7 +168,7 @@ def test_a_paid_session_that_finds_no_payment_is_reported_and_closes_its_order(s
 def test_a_paid_invoice_that_finds_no_payment_is_reported(shop, caplog):
     shop.start("club")
     Payment.objects.all().delete()
-    invoice = shop.stripe.pay_invoice("subscription_cycle", (1500, datetime(2027, 2, 15, tzinfo=timezone.utc)))
+    invoice = shop.stripe.pay_invoice("subscription_cycle", (1500, datetime(2027, 2, 15, tzinfo=UTC)))
     shop.deliver()
     assert f"The invoice {invoice['id']} is paid" in caplog.text
 

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 from contextlib import contextmanager, nullcontext
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from types import ModuleType, SimpleNamespace
 from unittest.mock import patch
@@ -22,7 +22,7 @@ from tests.support.repository.releases import RELEASES, ROOT
 
 pytestmark = pytest.mark.full
 
-END = datetime(2027, 2, 15, tzinfo=timezone.utc)
+END = datetime(2027, 2, 15, tzinfo=UTC)
 
 
 @contextmanager

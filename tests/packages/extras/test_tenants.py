@@ -35,7 +35,6 @@ def test_a_user_gets_no_response_of_another_tenant(empty_database, scoped, secon
     assert of_sweeper == "public"
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="django-pgschemas 1.3 needs Python 3.12")
 def test_a_new_project_with_django_pgschemas_migrates_and_keeps_keys(empty_database):
     project = subprocess.run(
         [sys.executable, "-m", "tests.packages.extras.tenants.pgschemas"],

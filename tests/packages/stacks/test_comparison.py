@@ -43,7 +43,7 @@ def redis_url():
 
 def is_intended(difference):
     case = (difference["attempt"], difference["shape"], difference["aspect"])
-    return any(all(map(fnmatchcase, case, row)) for row in INTENDED)
+    return any(all(map(fnmatchcase, case, row, strict=False)) for row in INTENDED)
 
 
 @pytest.mark.parametrize("names", [[], *choose_projects()], ids=lambda names: "+".join(names) or "no_stack")

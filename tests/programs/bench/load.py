@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from uuid import uuid4
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 Address = tuple[str, int]
 

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 from example_project.demo.serving import ApiServer
 
@@ -18,9 +17,6 @@ from .cases import COLD, REPLAY, WARM, Case
 from .load import GUNICORN, Clients
 from .peers import INSTALLED
 from .workers import Worker, started
-
-T = TypeVar("T")
-V = TypeVar("V")
 
 UNPROTECTED = "/unprotected/"
 SERVING_WORKERS = 2
@@ -55,7 +51,7 @@ def variants(versions: Sequence[Worker], commit: str | None) -> list[Variant]:
     ]
 
 
-def in_workers(
+def in_workers[T](
     among: Sequence[Variant], probe: Callable[[str, Case], T], case: Case, rounds: int = 1
 ) -> dict[Variant, list[T]]:
     among = [each for each in among if each.takes(case)]
@@ -90,7 +86,7 @@ def throughput(among: Sequence[Variant], rounds: int, clients: int) -> dict[Vari
     return {each: median(values[1:]) for each, values in rates.items()}
 
 
-def in_turns(among: Sequence[V], rounds: int, turn: Callable[[V], T]) -> dict[V, list[T]]:
+def in_turns[V, T](among: Sequence[V], rounds: int, turn: Callable[[V], T]) -> dict[V, list[T]]:
     """Give each a turn in every round, in random order, so that a busy moment of the machine favours none."""
     results: dict[V, list[T]] = {each: [] for each in among}
     for _ in range(rounds):

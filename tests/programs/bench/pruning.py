@@ -14,7 +14,7 @@ import multiprocessing
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from multiprocessing.connection import Connection
 from statistics import median
 from typing import TYPE_CHECKING
@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from .command import run
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 CLIENTS = 2
 QUIET_SECONDS = 10.0
@@ -115,7 +115,7 @@ def _fill(days: int, rows: int) -> str:
     from django_idempotency.transactions.connecting import own_connection
     from tests.support.databases.partitions import creating
 
-    upper = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0) - days * DAY
+    upper = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0) - days * DAY
     interval = Interval(upper - DAY, upper)
     with own_connection("default") as own, creating(own):
         partitions.create_partitions(own, [interval])

@@ -34,7 +34,7 @@ def ask(port, path, key=None):
         connection.request("POST" if key else "GET", path, headers={"Idempotency-Key": key} if key else {})
         response = connection.getresponse()
         return response.status, response.read().decode()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return 0, ""
     finally:
         connection.close()

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import copy
 import itertools
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from importlib import resources
 from typing import Any
 
@@ -121,7 +120,7 @@ SELECT string_agg(each, E'\\n' ORDER BY each) FROM (
 
 def _days_with_partitions() -> tuple[date, date]:
     """The first and the last one, if a schema is migrated now. The last one changes at another time than midnight."""
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     return now.date(), horizon(now, current().MAX_RETENTION).date()
 
 
@@ -190,7 +189,7 @@ def laboratory_in(database: str) -> Iterator[Laboratory]:
         yield made
 
 
-SQLITE_IS_LOCKED = "OperationalError SQLITE_BUSY" if sys.version_info >= (3, 11) else "OperationalError"
+SQLITE_IS_LOCKED = "OperationalError SQLITE_BUSY"
 """What the package calls the error of a locked file."""
 
 

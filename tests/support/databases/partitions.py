@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django_idempotency.storage.retention import partitions
@@ -19,7 +19,7 @@ DAY = timedelta(days=1)
 
 
 def today() -> datetime:
-    return datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0)
+    return datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
 
 
 def past(days: float) -> Interval:
@@ -50,7 +50,7 @@ def name_of(lab: Laboratory, interval: Interval) -> str:
 def expire_in(lab: Laboratory, days: float, count: int = 1) -> list[Any]:
     """Sealed records, in the partition of the day that ended ``days`` before this one began."""
     keys = Keys(lab.aliases[0])
-    expiry = (past(days).lower + DAY / 2 - datetime.now(timezone.utc)).total_seconds()
+    expiry = (past(days).lower + DAY / 2 - datetime.now(UTC)).total_seconds()
     return [keys.sealed(new_claim(), retention=expiry) for _ in range(count)]
 
 

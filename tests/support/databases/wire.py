@@ -13,7 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import Trace
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 _MESSAGE = re.compile(r"^([FB])\t\d+\t(\w+)\t?", re.MULTILINE)
 _WORD = re.compile(

@@ -18,7 +18,7 @@ def call(address: tuple[str, int], request: Request, *, token: str) -> Answer:
         connection.request("POST", request.path, _body(request), _headers(request, token))
         response = connection.getresponse()
         return Answer(response.status, response.read(), CaseInsensitiveMapping(response.getheaders()))
-    except (ConnectionError, http.client.IncompleteRead):
+    except ConnectionError, http.client.IncompleteRead:
         return Answer(0)
     finally:
         connection.close()

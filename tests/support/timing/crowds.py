@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from django.db import connections
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 Result = TypeVar("Result")
 
@@ -48,7 +48,7 @@ class Crowd:
         return [future.result(60) for future in futures]
 
 
-def _on_own_connection(act: Callable[..., Result], *arguments: Any, **named: Any) -> Result:
+def _on_own_connection[Result](act: Callable[..., Result], *arguments: Any, **named: Any) -> Result:
     try:
         return act(*arguments, **named)
     finally:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from django.db import connection
 
-Found = TypeVar("Found")
 
-
-def eventually(look: Callable[[], Found | None], what: str, *, within: float = 60.0, pause: float = 0.005) -> Found:
+def eventually[Found](
+    look: Callable[[], Found | None], what: str, *, within: float = 60.0, pause: float = 0.005
+) -> Found:
     """Look until there is something to see, and return it.
 
     :param pause: between two looks. InnoDB shows its transactions anew only if nobody has looked for 0.1 s.

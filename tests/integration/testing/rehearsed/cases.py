@@ -1,6 +1,5 @@
 from io import BytesIO
 
-import django
 import pytest
 from django.contrib.auth.models import Group, User
 from django.core import mail
@@ -75,7 +74,7 @@ class Protected(TestCase):
         assert self.client.post("/excluded").status_code == 200
         assert self.client.post("/logout").status_code == 302
 
-    @override_settings(ADMINS=["admin@example.com" if django.VERSION >= (6, 0) else ("Admin", "admin@example.com")])
+    @override_settings(ADMINS=["admin@example.com"])
     def test_retry_safety_does_not_count_the_mails_about_its_own_failures(self):
         RetrySafety().check("/checked", {"item": 7}, user=self.user, effects=Group.objects.count, at_once=1)
         assert mail.outbox == []

@@ -9,6 +9,7 @@ import redis
 from django.apps import apps
 from django.conf import settings
 from django.db import connection
+from django.tasks import task
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.results import Results
@@ -83,9 +84,7 @@ dramatiq_ship, dramatiq_echo, dramatiq_note = (dramatiq.actor(each, queue_name=Q
 huey_ship, huey_echo, huey_note = (djhuey.task()(each) for each in (ship, echo, note))
 mail_ship = django_huey.task(queue="mail")(ship)
 
-if django.VERSION >= (6, 0):
-    from django.tasks import task
 
-    @task
-    def django_ship(order):
-        return ship(order)
+@task
+def django_ship(order):
+    return ship(order)

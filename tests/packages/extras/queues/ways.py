@@ -142,7 +142,7 @@ STARTS = {
     "huey": huey_ship,
     "huey scheduled": lambda order: huey_ship.schedule((order,), delay=SOON),
     "huey pipeline": lambda order: djhuey.enqueue(huey_echo.s(order).then(huey_ship)),
-    "huey django.tasks": lambda order: tasks.django_ship.enqueue(order),  # noqa: PLW0108 - Django 5.2 lacks it
+    "huey django.tasks": tasks.django_ship.enqueue,
     "django-huey": tasks.mail_ship,
     "q": lambda order: q.async_task(ship, order),
     "q cached": lambda order: q.async_task(ship, order, cached=60),

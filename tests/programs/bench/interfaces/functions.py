@@ -9,7 +9,7 @@ import json
 import random
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from itertools import count, repeat
@@ -71,7 +71,7 @@ def _make_lines(scale: int, *, is_typed: bool = False) -> list[dict[str, Any]]:
     for _ in range(_LINES * scale):
         identifier = UUID(int=chance.getrandbits(128))
         price = Decimal(chance.randrange(100_000)).scaleb(-2)
-        added_at = datetime(2026, 1, 1, tzinfo=timezone.utc) + timedelta(seconds=chance.randrange(10**7))
+        added_at = datetime(2026, 1, 1, tzinfo=UTC) + timedelta(seconds=chance.randrange(10**7))
         lines.append(
             {
                 "id": identifier if is_typed else str(identifier),

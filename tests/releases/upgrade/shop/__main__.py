@@ -18,6 +18,6 @@ for line in sys.stdin:
     try:
         with redirect_stdout(sys.stderr):
             answer = {"result": getattr(commands, name)(**arguments)}
-    except (Exception, SystemExit):  # noqa: BLE001 - it fails one test, and the others still need the worker
+    except Exception, SystemExit:  # noqa: BLE001 - it fails one test, and the others still need the worker
         answer = {"error": traceback.format_exc()}
     print(json.dumps(answer, default=str), flush=True)
