@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import update_wrapper
-from typing import Any, Concatenate
+from typing import Any, Concatenate, ParamSpec
 
 from asgiref.sync import iscoroutinefunction
 
@@ -30,6 +30,8 @@ from .run import run
 from .steps import Op
 from .systems import System, check_callable, check_duration
 from .terms import agree, keep_long_enough
+
+_Declared = ParamSpec("_Declared")
 
 
 class Operation[**Parameters = ...]:
@@ -96,7 +98,7 @@ def operation(
     give_up_after: timedelta = timedelta(minutes=5),
     systems: Sequence[System] = (),
     **fields: Any,
-) -> Callable[[Callable[Concatenate[Op, Parameters], Answer]], Operation[Parameters]]:
+) -> Callable[[Callable[Concatenate[Op, _Declared], Answer]], Operation[_Declared]]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
 
     If the view and its operation set the same field of the policy, the longer ``retention``, the smaller
