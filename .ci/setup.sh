@@ -69,7 +69,7 @@ install_redis() { have redis-server || install_packages redis-server; }
 
 install_browser() {
     install_packages chromium chromium-driver
-    have npm || PATH+=:$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin
+    [[ $(node --version 2>/dev/null) == v26.* ]] || PATH=$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin:$PATH
 }
 
 # Only the program, without the server of Prometheus and what that depends on.

@@ -44,7 +44,7 @@ def preview_result(key: Any, result: Any) -> Preview:
     except Exception as error:  # noqa: BLE001 - that of the project's code, whose text may quote a customer's data
         return Preview(values, _("In a trial with this result, the operation failed with %s.") % type(error).__name__)
     if response is None:
-        return Preview(values, _("This result is stored for good. The answer depends on steps that have yet to run."))
+        return Preview(values, _("This result is stored for good. The operation then goes on, and makes its answer."))
     values.append((_("Status of the answer"), describe_status(response.status)))
     outlook = _("The operation books this result, for good, and makes the body of its answer. Support will then read:")
     return Preview(values, outlook, _summarize_as_answered(key, response))

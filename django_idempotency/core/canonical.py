@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-type JsonValue = "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
+type JsonValue = bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None
 
 _ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
 """msgspec needs the hook for a subclass of ``str``, such as Django's ``SafeString``."""

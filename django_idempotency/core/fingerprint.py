@@ -37,7 +37,7 @@ FORM, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 _CHUNK = 64 * 1024
 
-type _Tree = "dict[str, _Tree]"
+type _Tree = dict[str, _Tree]
 
 
 @dataclass(frozen=True)

@@ -39,6 +39,9 @@ class Hooks(_Base):
         The fields that ``@idempotent`` sets on the handler replace those of this policy. Such a handler is protected
         even if this returns None: its other fields are those of ``idempotency_policy`` then. If ``idempotency_policy``
         has a ``verify``, this method can replace it, but not remove it.
+
+        If it chooses the ``endpoint``, let it name one for every request. A request without one could take the others
+        for former names of its view, and get their response.
         """
         return self.idempotency_policy
 

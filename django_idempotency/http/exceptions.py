@@ -11,7 +11,7 @@ from django.http.response import HttpResponseBase
 
 from ..claims.claim import CLIENT_ERRORS, Claim
 from ..internals.django import db, handlers
-from ..transactions.watching import WriteAttempts, watch_connections
+from ..transactions.writes import Writes
 from .recording import is_refusal
 
 
@@ -23,9 +23,12 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
     if not (is_client_error or handlers.exception_hooks_of(request)) or not claim.keeps_writes_after(error):
         return None
     used = [block.connection for block in claim.transactions.blocks.values()]
-    writes, old_hooks = WriteAttempts(), len(db.hooks_of(claim.connection))
-    with watch_connections(writes, claim.transactions.blocks):
+    by_middleware = Writes(used)
+    old_hooks = len(db.hooks_of(claim.connection))
+    try:
         response: HttpResponseBase | None = handlers.call_exception_hooks(request, error)
+    finally:
+        by_middleware.stop()
     if not claim.wraps_handler:  # The error will go on in any case.
         handlers.skip_exception_hooks(request, error, response)
     if response is None and is_client_error:
@@ -39,7 +42,7 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
     # It is a crash, so the error propagates, and Django would call each process_exception again after the rollback.
     # That is needed only if the rollback undoes what they did above: a write, or a callback for on_commit().
     new_hooks = [hook for _, hook, _ in db.hooks_of(claim.connection)[old_hooks:]]
-    if not (new_hooks or writes.count):
+    if not (new_hooks or by_middleware.has_logged_write()):
         handlers.skip_exception_hooks(request, error, response)
     elif deferred := claim.transactions.deferred:
         deferred.drop(new_hooks)  # The second call starts these tasks again, so do not send them twice.

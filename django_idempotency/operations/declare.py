@@ -97,6 +97,7 @@ def operation(
     stale_after: timedelta | None = None,
     give_up_after: timedelta = timedelta(minutes=5),
     systems: Sequence[System] = (),
+    preview: bool = False,
     **fields: Any,
 ) -> Callable[[Callable[Concatenate[Op, _Declared], Answer]], Operation[_Declared]]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
@@ -128,6 +129,8 @@ def operation(
     :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.
     :param systems: every :class:`System` that you pass to ``op.call``. The options above are the defaults for each
         system.
+    :param preview: True if the code between the steps has no effect. The admin then runs it with a result that a person
+        has entered but not confirmed, to show the status that would follow.
     :param fields: these fields of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes,
         body_codec, using and fingerprint. Set the others on the view.
     :raises PolicyError: an argument is wrong.
@@ -145,6 +148,7 @@ def operation(
         stale_after = 2 * max(each.timeout for each in options.values())
     check_duration("stale_after", stale_after)
     check_callable("void", void)
+    check_boolean("preview", preview)
     policy = build_policy(None, {**fields, "mode": IdempotencyMode.PHASED})
 
     def declare(function: Callable[..., Answer]) -> Any:
@@ -155,7 +159,7 @@ def operation(
                 f"@operation({name!r}): write the operation and its void with def, not async def. The functions of its "
                 "steps may be asynchronous, and asynchronous code runs it by await acall(operation, ...)."
             )
-        definition = Definition(name, function, options, void, stale_after, policy)
+        definition = Definition(name, function, options, void, stale_after, policy, preview)
         register(definition)
         return Operation(definition)
 

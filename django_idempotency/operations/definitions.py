@@ -111,6 +111,7 @@ class Definition:
     void: Callable[..., Any] | None = field(repr=False)
     stale_after: timedelta
     policy: IdempotencyPolicy
+    preview: bool = False
 
     def options_of(self, call: Step) -> CallOptions:
         """:raises UnknownCode: the operation does not list the system that the call was sent to."""

@@ -3,6 +3,8 @@
 The operation's function runs from its top, as in each resumed run, and is stopped at its first new step. The function
 of that step does not run, not even in a transaction that is rolled back, because it could send a mail or a task. So the
 status and the headers that the operation passes to ``op.finish`` are known, but the body is not.
+
+The code between the steps could send a mail too, so only an operation with ``preview=True`` is tried.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ def foresee_response(alias: str, record_id: UUID, result: Any) -> RecordedRespon
     if record is None or record.progress is None:
         return None
     call, definition = record.progress.awaited_call, definition_of(record)
-    if call is None or definition is None:
+    if call is None or definition is None or not definition.preview:
         return None
     progress = record.progress.with_step(call.with_answer(result, declined=False))
     function = definition.void if progress.compensating else definition.function

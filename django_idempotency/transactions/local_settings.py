@@ -16,9 +16,8 @@ from .own_sql import ONLY_LOCAL_SETTINGS
 _CHANGE = r"""(?isx)
     \b SET \s+ LOCAL \s+ (?P<by_set> [\w."]+ )
     | \b set_config "? \s* \( \s*
-        (?P<by_function> '[\w.]+' (?: \s* \|\| \s* '[\w.]+' )* ) (?: ::\w+ )? \s* ,  # such as 'app.' || 'tenant'
-        (?: '[^']*' | [^'] )*? , \s*
-        '?(?P<is_local> true | false | t | f )'? (?: ::\w+ )? \s* \)
+        (?P<by_function> '[\w.]+' (?: \s* \|\| \s* '[\w.]+' )* ) (?! [\s\w:]* \|\| )  # such as 'app.' || 'tenant'
+        .*? , \s* '?(?P<is_local> true | false | t | f )'? (?: ::\w+ )? \s* \)
     """
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
 

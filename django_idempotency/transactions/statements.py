@@ -24,7 +24,7 @@ _NAME_OR_TEXT = r"""(?sx)
 _DEPENDS_ON_DIALECT = r"[\\$#]|--\S"
 """Escapes, dollar quotes and comments that only some databases have. With these, the end of a literal is in doubt."""
 
-_SAVEPOINT = r"(?i)(?P<rollback>ROLLBACK\s+TO\s+)?SAVEPOINT\s+(?P<name>\S+)"
+_SAVEPOINT = r"(?i)((?P<rollback>ROLLBACK\s+TO\s+)(SAVEPOINT\s+)?|SAVEPOINT\s+)(?P<name>\S+)"
 
 _WRITE = r"""(?ix)
     (INSERT \s+ (OR \s+)? (IGNORE \s+)? INTO | UPDATE | DELETE \s+ FROM)

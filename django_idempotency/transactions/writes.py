@@ -190,14 +190,15 @@ class Writes(db.TransparentWrapper):
 
     def has_uncommitted_write(self) -> bool:
         """Return whether another process would miss something that was written. This may send a query."""
+        if self.has_logged_write():
+            return True
+        return any(each.ask_server(self._log_of(each.connection)) is Written.EFFECT for each in self._find_intact())
+
+    def has_logged_write(self) -> bool:
+        """Like ``has_uncommitted_write``, but by the statements alone, which are those since this object was made."""
         self._read()
-        for transaction in self._find_intact():
-            log = self._log_of(transaction.connection)
-            if log.changes.effect_table or log.changes.incidental_tables:
-                return True
-            if transaction.ask_server(log) is Written.EFFECT:
-                return True
-        return False
+        changes = [self._log_of(each.connection).changes for each in self._find_intact()]
+        return any(each.effect_table or each.incidental_tables for each in changes)
 
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)

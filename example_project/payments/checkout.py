@@ -39,6 +39,7 @@ def find_payment(record: Record) -> Happened | DidNotHappen:
     downstream_retention=gateway.KEY_RETENTION,
     resolver=find_payment,
     call_timeout=CALL_TIMEOUT,
+    preview=True,  # Only the steps have effects.
 )
 def pay_order(op: Op, *, order: str, card: str, shown: int | None = None) -> Answer:
     # 1. Insert the order's only payment. A phase is a database transaction.
@@ -65,6 +66,7 @@ def pay_order(op: Op, *, order: str, card: str, shown: int | None = None) -> Ans
     downstream_retention=gateway.KEY_RETENTION,
     resolver=find_payment,
     call_timeout=CALL_TIMEOUT,
+    preview=True,  # Only the steps have effects.
 )
 def pay_by_form(op: Op, *, order: str, card: str, shown: int | None = None) -> Answer:
     """Take the steps of ``pay_order``, but end with a redirect to the order's page. The answer's data is its URL."""

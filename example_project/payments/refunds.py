@@ -48,6 +48,7 @@ def find_refund(record: Record) -> Happened | DidNotHappen:
     downstream_retention=gateway.KEY_RETENTION,
     resolver=find_refund,
     call_timeout=CALL_TIMEOUT,
+    preview=True,  # Only the steps have effects.
 )
 def refund_order(op: Op, *, order: str, charge: str, total: int | None = None) -> Answer:
     """Refund what the shop's own refunds lack of ``total``, by default of the whole charge."""

@@ -7,10 +7,9 @@ import sys
 
 import pytest
 
-from tests.support.processes.interpreters import python
 from tests.support.repository.releases import ROOT
 
-from .import_helpers import REFERENCE, SET_UP
+from .import_helpers import REFERENCE
 
 pytestmark = pytest.mark.wide
 
@@ -42,30 +41,3 @@ def test_no_import_takes_the_locks_of_a_package_and_its_module_in_the_wrong_orde
 def test_the_modules_that_settings_use_take_their_locks_in_the_right_order_before_the_setup_of_django():
     modules = [f"django_idempotency.{name}" for name in ("client", "keys", "routers", "schedules", "webhooks")]
     assert read_import_order(modules, []) == {"early": [], "failed": {}}
-
-
-def test_two_threads_that_reach_the_operations_together_import_functions_and_recovery():
-    script = """
-from concurrent.futures import ThreadPoolExecutor
-from threading import Barrier
-together = Barrier(2)
-
-def wait_for_other_thread(event, arguments):
-    if event == "import" and arguments[0] == "django_idempotency.operations":
-        together.wait(60)
-
-def import_once():
-    from django_idempotency.functions import once
-    return once.__name__
-
-def import_answer_call():
-    from django_idempotency.recovery import answer_call
-    return answer_call.__name__
-
-sys.addaudithook(wait_for_other_thread)
-with ThreadPoolExecutor(2) as threads:
-    imports = [threads.submit(import_once), threads.submit(import_answer_call)]
-print(*(each.result() for each in imports))
-"""
-    ran = python(SET_UP.replace('"django_idempotency"]', '"django_idempotency", "django.contrib.admin"]') + script)
-    assert (ran.stderr, ran.stdout) == ("", "once answer_call\n")

@@ -144,6 +144,6 @@ def test_ci_lists_its_parts(run):
 
 def test_each_django_of_the_classifiers_has_a_part(scripts):
     named = re.findall(r"Framework :: Django :: ([\d.]+)", (ROOT / "pyproject.toml").read_text())
-    versions = dict(re.findall(r"(\w+): django[>=]=([\d.]+)", (ROOT / "tox.ini").read_text()))
+    versions = dict(re.findall(r"(\w+): django[>=]=(\d+\.\d+)", (ROOT / "tox.ini").read_text()))
     factors = re.findall(r"tox run -e py\d+-(\w+)", (scripts / "parts.sh").read_text())
     assert {versions[factor] for factor in factors} == set(named)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import MISSING
 from functools import wraps
 from importlib import import_module, reload
 from runpy import run_path
@@ -182,4 +181,4 @@ def test_the_key_may_name_any_argument_of_a_function_that_takes_all_keywords(mon
 @pytest.mark.parametrize("key", ["{order.items}", "{amount}"])
 def test_an_address_in_memory_is_no_key(key):
     with pytest.raises(ValueError, match="each retry would have another key"):
-        once(key=key, name=f"unit.address.{key}")(lambda order, amount=MISSING: order)({"items": 7})
+        once(key=key, name=f"unit.address.{key}")(lambda order, amount=object(): order)({"items": 7})  # noqa: B008

@@ -51,7 +51,7 @@ def test_an_orderly_stop_of_several_processes_loses_nothing(payer):
         other = payer.deposit(LEASED)
         assert call(api.address, other, token=payer.token).status == 201
     assert (total("new"), total("replayed"), total("released")) == (33, 10, 3)
-    assert OutcomeCount.objects.get(endpoint="leased deposit:POST").n == 1
+    assert OutcomeCount.objects.get(endpoint="leased deposit:POST", outcome="new").n == 1
     assert OutcomeCount.objects.filter(endpoint=ROUTE, outcome="new").count() <= 2, "a line for each minute"
 
 

@@ -293,6 +293,10 @@ class CrashLog:
         CrashLog.calls += 1
         if self.writes:
             Group.objects.create(name="crash")
+        else:
+            with transaction.atomic():  # A write that it takes back is no reason for a second call.
+                Group.objects.create(name="undone")
+                transaction.set_rollback(True)
 
 
 @wide

@@ -183,7 +183,8 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
             with transaction.atomic():
                 run("SET LOCAL app.bypass = 'on'")
             run("SELECT set_config(%s, %s, %s), set_config('app.kept', 'yes', false)", ["app.person", "root", True])
-            run("SELECT set_config('app.' || %s, %s, true)", ["role", "admin"])
+            run("SELECT set_config('app.' || %s /* it's a role */, %s, true)", ["role", "admin"])
+            run("SELECT set_config('app.' || name, 'on', true) FROM (VALUES ('computed')) AS given (name)")
             run("set local work_mem = '77MB'")
             inside = read()
         return Reply(201, [inside, read(), before[2]])

@@ -68,7 +68,7 @@ def test_the_preview_of_a_result_has_the_status_and_the_verdict_that_follow(
 ):
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
 
-    @operation("tests.pay")
+    @operation("tests.pay", preview=True)
     def pay(op, *, wanted):
         known = op.phase("begin", lambda: wanted)
         return op.finish(dict, status=201 if op.call("send", outside.send) == known else 202)
@@ -84,7 +84,7 @@ def test_the_preview_of_a_result_has_the_status_and_the_verdict_that_follow(
 def test_the_preview_of_a_result_takes_no_step_and_saves_nothing(person, no_operations, outside, step):
     effect = Mock(return_value={})
 
-    @operation("tests.pay")
+    @operation("tests.pay", preview=True)
     def pay(op):
         op.call("send", outside.send)
         Group.objects.create(name="between the steps")
@@ -100,8 +100,23 @@ def test_the_preview_of_a_result_takes_no_step_and_saves_nothing(person, no_oper
     assert IdempotencyKey.objects.values().get() == before
 
 
-def test_the_preview_names_the_error_of_the_operation_without_its_text(person, no_operations, outside):
+def test_the_preview_runs_no_code_of_an_operation_that_has_not_allowed_it(person, no_operations, outside):
+    send_mail = Mock()
+
     @operation("tests.pay")
+    def pay(op):
+        op.call("send", outside.send)
+        send_mail()
+        return op.finish(dict)
+
+    key = held(pay)
+    assert (preview_result(person, key).verdict, send_mail.call_count) == (None, 0)
+    decide(person, key, "succeeded", result="{}")
+    assert send_mail.call_count == 1
+
+
+def test_the_preview_names_the_error_of_the_operation_without_its_text(person, no_operations, outside):
+    @operation("tests.pay", preview=True)
     def pay(op):
         op.call("send", outside.send)
         raise ValueError("ann@example.com")

@@ -56,7 +56,7 @@ def test_a_project_that_extends_the_dashboard_shows_its_path_and_its_content(adm
     page = admin_client.get("/admin/django_idempotency/idempotencykey/dashboard/").content.decode()
     breadcrumbs = re.search(r'<(div|ol) class="breadcrumbs">.*?</\1>', page, re.DOTALL)
     assert breadcrumbs
-    assert "&rsaquo; Orders" in breadcrumbs[0]
+    assert "<li>Orders</li>" in breadcrumbs[0]
     assert "Dashboard" not in breadcrumbs[0]
     assert "Ask the support team" in page
     assert 'class="idempotency-dashboard"' in page

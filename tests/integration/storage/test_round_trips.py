@@ -165,7 +165,7 @@ def test_a_plain_write_takes_no_further_round_trip_and_a_block_two(send, mode, s
         "create": lambda group: Group.objects.create(name=str(uuid4())),
         "delete": lambda group: group.delete(),
         "add": lambda group: group.permissions.add(permission),
-        "bulk_create": lambda group: Group.objects.bulk_create([Group(name=str(uuid4())) for _ in range(2)]),
+        "bulk_create": lambda group: Group.objects.bulk_create([Group(name=str(uuid4())) for _ in range(2)], 1),
     }
 
     @idempotent_view(mode=mode, scope=lambda request: "somebody", endpoint="protected")
@@ -284,6 +284,7 @@ def test_with_server_side_binding_nothing_travels(send, server_side_binding):
         ["SAVEPOINT"],
         ["SAVEPOINT"],  # which lets the write fail alone
         [EFFECT],
+        ["RELEASE SAVEPOINT"],
         ["seal"],
         ["RELEASE SAVEPOINT"],
         ["COMMIT"],
@@ -293,6 +294,7 @@ def test_with_server_side_binding_nothing_travels(send, server_side_binding):
         ["BEGIN", "limit_silence"],
         ["SAVEPOINT"],
         [EFFECT],
+        ["RELEASE SAVEPOINT"],
         ["seal"],
         ["COMMIT"],
     ]

@@ -33,7 +33,9 @@ def decode(value):
             yield from decode(bytes.fromhex(rest[: len(rest) // 2 * 2].decode()))
     for run in re.findall(rb"[\w+/-]{12,}", value):
         for start in range(4):
-            yield from decode(b64decode(run[start:] + b"A" * (-len(run[start:]) % 4), altchars=b"-_"))
+            yield from decode(
+                b64decode(run[start:].replace(b"-", b"+").replace(b"_", b"/") + b"A" * (-len(run[start:]) % 4))
+            )
 
 
 def read_dump(worker):
