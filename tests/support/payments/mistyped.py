@@ -7,7 +7,7 @@ from django_idempotency.operations import operation
 from .outside import OUTSIDE
 
 
-@operation("tests.book_charge")
+@operation("tests.book_charge", preview=True)
 def book_charge(op):
     """The id of the charge must be unique, and not null."""
     charge = op.call("charge", OUTSIDE.send)
