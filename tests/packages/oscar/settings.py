@@ -16,6 +16,7 @@ INSTALLED_APPS = [
     "example_project.oscar_checkout.apps.CheckoutConfig",
     "django_idempotency",
 ]
+MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
