@@ -69,6 +69,7 @@ def test_a_duplicate_that_polls_does_not_mind_the_statement_timeout(db, of_views
     ],
     ids=["protect", "protect a function", "mixin", "decorator"],
 )
+@pytest.mark.django_db  # Django asks SQLite whether it has JSON.
 def test_check_reports_the_setting_that_needs_a_rollback(settings, make_urls):
     settings.IDEMPOTENCY = {"ROLLBACK_ON_EXCEPTION": True}
     settings.ROOT_URLCONF = Site(make_urls(make_policy()))

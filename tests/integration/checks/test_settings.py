@@ -50,6 +50,7 @@ class TestSettings:
                 assert ids(check_settings()) == {"E001"}
                 assert check_views() == check_deployment() == check_databases(databases=["default"]) == []
 
+    @pytest.mark.django_db  # Django asks SQLite whether it has JSON.
     def test_check_fails_by_it(self, settings):
         settings.IDEMPOTENCY = {"LEASE": "soon"}
         with pytest.raises(SystemCheckError, match=r"django_idempotency\.E001"):

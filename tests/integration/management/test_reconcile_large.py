@@ -17,11 +17,12 @@ pytestmark = pytest.mark.wide
 
 
 @pytest.fixture
-def small_chunks(monkeypatch):
+def small_chunks(make_model, monkeypatch):
+    """It needs the database, because Django asks SQLite for its limit."""
     monkeypatch.setattr(accounting, "_CHUNK", 10)
     monkeypatch.setattr(accounting, "_MAX_PARAMETERS", 10)
     if connection.features.max_query_params:
-        monkeypatch.setattr(connection.features, "max_query_params", 10)
+        monkeypatch.setattr(type(connection.features), "max_query_params", 10)
 
 
 def find_unaccounted(model, lines):
