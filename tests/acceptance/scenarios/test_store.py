@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import select
 import socket
@@ -340,7 +341,14 @@ def cut_off():
 
 @pytest.mark.wide
 @postgres_only
+@pytest.mark.filterwarnings("ignore:<psycopg.Connection .* was deleted while still open:ResourceWarning")
 class TestGoneMeanwhile:
+    @pytest.fixture(autouse=True)
+    def _collect_killed_connections(self):
+        """Now and then, one whose session these tests have ended is dropped unclosed. No later test must meet it."""
+        yield
+        gc.collect()
+
     def test_the_session_ends_and_the_handler_fails_of_it(self, site, mode):
         def handle(call):
             effect()
