@@ -22,7 +22,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import partial, wraps
 from inspect import isfunction
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from celery import Task
 from celery.canvas import Signature
@@ -45,10 +45,6 @@ from ..operations.answers import Answer, Declined, result_of
 from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, detach_from_row
 from .reports import ANSWERED, OTHER_CALL, SENT, ignore_needless_message
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
-
-if TYPE_CHECKING:
-    from typing import Self
-
 
 _Result = TypeVar("_Result")
 

@@ -22,10 +22,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from enum import Enum
 from io import BufferedIOBase
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from typing import Self
+from typing import Self
 
 UPSTREAM_TIMEOUT = 60.0
 

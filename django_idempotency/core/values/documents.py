@@ -101,7 +101,7 @@ def write_document(document: Any) -> bytes:
 def read_document(text: bytes) -> Any:
     try:
         return msgspec.json.decode(text)
-    except msgspec.DecodeError, ValueError:  # In msgspec 0.20, the first is no ValueError.
+    except ValueError:
         return json.loads(text)
 
 

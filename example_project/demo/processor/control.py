@@ -14,12 +14,9 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from .faults import Fault, Planned
-
-if TYPE_CHECKING:
-    from typing import Self
 
 TIMEOUT = 30.0
 

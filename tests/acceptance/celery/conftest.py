@@ -10,15 +10,12 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Self
 
 import pytest
 
 from tests.support.processes.brokers import KINDS, Broker, broker_of
 from tests.support.processes.servers import url_of_tests
-
-if TYPE_CHECKING:
-    from typing import Self
 
 
 class CeleryProcess:

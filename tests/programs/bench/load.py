@@ -9,11 +9,8 @@ from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from multiprocessing import get_context
-from typing import TYPE_CHECKING
+from typing import Self
 from uuid import uuid4
-
-if TYPE_CHECKING:
-    from typing import Self
 
 Address = tuple[str, int]
 

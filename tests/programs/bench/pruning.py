@@ -17,12 +17,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from multiprocessing.connection import Connection
 from statistics import median
-from typing import TYPE_CHECKING
+from typing import Self
 
 from .command import run
-
-if TYPE_CHECKING:
-    from typing import Self
 
 CLIENTS = 2
 QUIET_SECONDS = 10.0

@@ -5,15 +5,12 @@ from __future__ import annotations
 import re
 import tempfile
 from types import TracebackType
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any, Self
 
 import psycopg
 import pytest
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import Trace
-
-if TYPE_CHECKING:
-    from typing import Self
 
 _MESSAGE = re.compile(r"^([FB])\t\d+\t(\w+)\t?", re.MULTILINE)
 _WORD = re.compile(

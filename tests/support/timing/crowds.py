@@ -6,12 +6,9 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from django.db import connections
-
-if TYPE_CHECKING:
-    from typing import Self
 
 Result = TypeVar("Result")
 
