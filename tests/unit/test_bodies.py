@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import copy
+import gc
 import gzip
 import io
 import sys
 import tracemalloc
+import warnings
+import weakref
 from datetime import time
 from itertools import product
 from pathlib import Path
@@ -537,3 +540,21 @@ def test_a_form_whose_header_has_a_parameter_in_parts_that_do_not_fit_is_compare
     form = b"--b\r\nContent-Disposition: form-data; name=f; a*0=x; a*=y\r\n\r\n%d\r\n--b--\r\n"
     one, two = (print_of(post(form % each, "multipart/form-data; boundary=b")) for each in (1, 2))
     assert one != two
+
+
+def test_a_request_that_nobody_closes_is_collected_without_a_warning(settings):
+    """The collector finalizes the objects of a cycle in any order, and can meet the file before its owner."""
+    settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1
+
+    class Aging(io.BytesIO):
+        def read(self, size):
+            gc.collect(0)  # The owner is then in an older generation than its file.
+            return super().read(size)
+
+    request = post(content_type="text/plain", **{"wsgi.input": Aging(b"large"), "CONTENT_LENGTH": "5"})
+    read_body(request)
+    kept = weakref.ref(request.META["wsgi.input"])
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        del request
+        gc.collect()
+    assert (kept(), caught) == (None, [])

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 from tempfile import SpooledTemporaryFile
 from typing import Any
+from weakref import finalize
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -43,6 +44,11 @@ class _SmallBody(io.BytesIO):
 
 class _LargeBody(SpooledTemporaryFile[bytes]):
     """The copy of a body that may go to disk. It is closed with this object, if nobody closes the request."""
+
+    def rollover(self) -> None:
+        super().rollover()
+        # In a request's cycle, the collector could meet the file before this object, and warn that it is open.
+        finalize(self, self._file.close)
 
     def __del__(self) -> None:
         self.close()
