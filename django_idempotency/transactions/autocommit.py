@@ -23,7 +23,7 @@ from ..internals.django import db
 from ..internals.django.db_patches import Patches, observe, stop_observing
 from ..internals.psycopg import IN_ERROR, as_text, is_plain_cursor, status_of
 from .errors import is_connection_failure, is_in_broken_transaction, is_temporary
-from .local_settings import Values, find_changed, read_values, write_values
+from .local_settings import Values, find_changed, may_change, read_values, write_values
 from .own_sql import execute_unwrapped
 from .statements import may_write
 from .writes import Writes
@@ -80,8 +80,9 @@ class LikeAutocommit(db.TransparentWrapper):
         savepoint = None
         if self._is_postgresql and not is_in_block:
             savepoint = self._choose_savepoint(sql, many, context["cursor"].cursor)
-        if self._is_postgresql and is_in_block and not many:
-            self._note_settings(sql, params)
+        if self._is_postgresql and is_in_block and may_change(text := as_text(sql, connection)):
+            params = list(params) if many else params  # An iterator can be read only once.
+            self._note_settings(text, params if many else [params])
         had_errors = db.had_errors(connection)
         try:
             return self._execute(execute, sql, params, many, context, savepoint=savepoint)
@@ -93,6 +94,10 @@ class LikeAutocommit(db.TransparentWrapper):
             else:
                 self.may_have_lost_writes = True
             raise
+
+    def note_procedure(self, connection: Any, name: str, params: Any) -> None:
+        if self._is_postgresql and name == "set_config" and db.count_blocks(connection) > self._depth:
+            self._note_settings("SELECT set_config(%s, %s, %s)", [params])
 
     def _choose_savepoint(self, sql: Any, many: bool, cursor: Any) -> str | None:
         connection = self._connection
@@ -179,8 +184,9 @@ class LikeAutocommit(db.TransparentWrapper):
             replaced, self._replaced = self._replaced, {}
             write_values(connection, replaced)
 
-    def _note_settings(self, sql: Any, params: Any) -> None:
-        names = [name for name in find_changed(self._connection, sql, params) if name not in self._replaced]
+    def _note_settings(self, sql: str, param_list: list[Any]) -> None:
+        changed = [name for params in param_list for name in find_changed(self._connection, sql, params)]
+        names = [name for name in changed if name not in self._replaced]
         if names and not db.cannot_commit(self._connection):
             self._replaced |= read_values(self._connection, names)
 

@@ -1,7 +1,8 @@
 """Notice which of PostgreSQL's settings a project changes by ``SET LOCAL`` or ``set_config(..., true)``.
 
 Such a setting may choose the tenant for row-level security. The server lists no custom settings, so their names are
-read from the statements. A change inside a stored function goes unnoticed, as does a name that a query computes.
+read from the statements, and a ``set_config()`` that cannot be read is refused. A change inside a stored function goes
+unnoticed.
 """
 
 from __future__ import annotations
@@ -10,16 +11,21 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from ..internals.psycopg import as_text
+from django.db.transaction import TransactionManagementError
+
 from .own_sql import ONLY_LOCAL_SETTINGS
 
-_CHANGE = r"""(?isx)
-    \b SET \s+ LOCAL \s+ (?P<by_set> [\w."]+ )
-    | \b set_config "? \s* \( \s*
-        (?P<by_function> '[\w.]+' (?: \s* \|\| \s* '[\w.]+' )* ) (?! [\s\w:]* \|\| )  # such as 'app.' || 'tenant'
-        .*? , \s* '?(?P<is_local> true | false | t | f )'? (?: ::\w+ )? \s* \)
-    """
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
+_SET_LOCAL = r'(?i)\bSET\s+LOCAL\s+([\w."]+)'
+
+_TEXT = r"""\bE'(?:\\.|[^'\\]|'')*' | '[^']*' | "[^"]*" """
+_COMMENT = r"--[^\n]* | /\*.*?\*/"
+_CALL_OR_TEXT = rf'(?isx) (?P<call> "? \b set_config "? \s* \( ) | {_TEXT} | {_COMMENT}'
+_TOKEN = rf"(?isx) (?P<skipped> {_COMMENT} | ::\s*\w+ ) | {_TEXT} | \w+ | \S"
+
+_NAME = r"'[\w.]+'(\|\|'[\w.]+')*"  # such as 'app.' || 'tenant'
+_TRUE = ("true", "t", "on", "1")
+_FALSE = ("false", "f", "off", "0")
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
 """The setting for the first word of a special form, such as ``SET LOCAL TIME ZONE``."""
@@ -28,17 +34,53 @@ Values = dict[str, str | None]
 """None is the value of a custom setting that was never set."""
 
 
-def find_changed(connection: Any, sql: Any, params: Any) -> Iterator[str]:
-    """Yield the names of the settings that a statement may change until the end of its transaction."""
-    text = as_text(sql, connection)
-    if not _MAY_CHANGE.search(text) or ONLY_LOCAL_SETTINGS in text:
-        return
+def may_change(sql: str) -> bool:
+    return bool(_MAY_CHANGE.search(sql)) and ONLY_LOCAL_SETTINGS not in sql
+
+
+def find_changed(connection: Any, sql: str, params: Any) -> Iterator[str]:
+    """Yield the names of the settings that a statement may change until the end of its transaction.
+
+    :raises TransactionManagementError: the statement computes which setting it changes, or for how long.
+    """
     from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
 
-    for by_set, by_function, is_local in re.findall(_CHANGE, ClientCursor(connection.connection).mogrify(text, params)):
-        if by_set or is_local[0] in "tT":
-            name = re.sub(r"[^\w.]", "", by_set or by_function).lower()
-            yield _NAMES.get(name, name)
+    for written in re.findall(_SET_LOCAL, sql):
+        name = written.replace('"', "").lower()
+        yield _NAMES.get(name, name)
+    for arguments in _find_calls(ClientCursor(connection.connection).mogrify(sql, params)):
+        name, is_local = arguments[0], arguments[-1].strip("'")
+        if is_local in _TRUE and re.fullmatch(_NAME, name):
+            yield re.sub(r"['|]", "", name)
+        elif is_local not in _FALSE:
+            raise TransactionManagementError(
+                "Under an idempotency key, this set_config() could outlive its atomic() block, because the query "
+                "computes its first or last argument. Send set_config(%s, %s, true) for each setting."
+            )
+
+
+def _find_calls(sql: str) -> Iterator[list[str]]:
+    """Yield the arguments of each ``set_config()`` that is in no literal or comment."""
+    for found in re.finditer(_CALL_OR_TEXT, sql):
+        if found["call"]:
+            yield _read_arguments(sql[found.end() :])
+
+
+def _read_arguments(sql: str) -> list[str]:
+    """Read up to the parenthesis that closes the call. Leave out spaces, comments, casts and other parentheses."""
+    arguments, depth = [""], 0
+    for token in re.finditer(_TOKEN, sql):
+        if token[0] == "(":
+            depth += 1
+        elif token[0] == ")":
+            if depth == 0:
+                break
+            depth -= 1
+        elif token[0] == "," and depth == 0:
+            arguments.append("")
+        elif not token["skipped"]:
+            arguments[-1] += token[0].lower()
+    return arguments
 
 
 def read_values(connection: Any, names: Iterable[str]) -> Values:
@@ -48,7 +90,10 @@ def read_values(connection: Any, names: Iterable[str]) -> Values:
 
 
 def write_values(connection: Any, values: Values) -> None:
-    """Set them until the end of the open transaction."""
-    query = "SELECT set_config(name, value, true) FROM unnest(%s::text[], %s::text[]) AS each (name, value)"
+    """Set those that differ until the end of the open transaction. The others may be unknown to the server."""
+    query = (
+        "SELECT set_config(name, value, true) FROM unnest(%s::text[], %s::text[]) AS each (name, value) "
+        "WHERE current_setting(name, true) IS DISTINCT FROM value"
+    )
     with connection.wrap_database_errors:
         connection.connection.execute(query, [list(values), list(values.values())])

@@ -184,15 +184,91 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
                 run("SET LOCAL app.bypass = 'on'")
             run("SELECT set_config(%s, %s, %s), set_config('app.kept', 'yes', false)", ["app.person", "root", True])
             run("SELECT set_config('app.' || %s /* it's a role */, %s, true)", ["role", "admin"])
-            run("SELECT set_config('app.' || name, 'on', true) FROM (VALUES ('computed')) AS given (name)")
+            run("SELECT set_config('app.' || name, 'on', false) FROM (VALUES ('computed')) AS given (name)")
             run("set local work_mem = '77MB'")
             inside = read()
         return Reply(201, [inside, read(), before[2]])
 
     site.add(viewset(handle, {"mode": mode}))
     inside, after, work_mem = site.send().json()
-    run("RESET app.person; RESET app.kept")
+    run("RESET app.person; RESET app.kept; RESET app.computed")
     assert (inside, after) == (["on", "root", "77MB", "yes", "admin"], ["", "ann", work_mem, "yes", ""])
+
+
+def set_each(cursor):
+    cursor.executemany("SELECT set_config(%s, %s, true)", iter([("app.other", "on"), ("app.bypass", "on")]))
+
+
+SETTING = {
+    "executemany": set_each,
+    "callproc": lambda cursor: cursor.callproc("set_config", ["app.bypass", "on", True]),
+    "casts": lambda cursor: cursor.execute("""SELECT "set_config"(('app.bypass')::text, 'on', 1::bool)"""),
+    "a call as the value": lambda cursor: cursor.execute(
+        "SELECT set_config('app.bypass', left('on' || coalesce(NULL, false), 2), true)"
+    ),
+    "a code block": lambda cursor: cursor.execute("DO $$ BEGIN PERFORM set_config('app.bypass', 'on', true); END $$"),
+}
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize("how", SETTING)
+def test_each_form_of_a_local_setting_ends_with_the_block(site, how):
+    def handle(call):
+        with transaction.atomic(), connection.cursor() as cursor:
+            SETTING[how](cursor)
+            inside = run("SELECT current_setting('app.bypass')")
+        return Reply(201, [inside, run("SELECT current_setting('app.bypass')")])
+
+    site.add(viewset(handle, {}))
+    assert site.send().json() == ["on", ""]
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize(
+    "arguments", ["'app.' || name, 'on', true", "name, 'on', true", "'app.bypass', 'on', is_local"]
+)
+def test_a_setting_that_could_outlive_the_block_is_refused(site, arguments):
+    def handle(call):
+        effect()
+        with transaction.atomic():
+            run(f"SELECT set_config({arguments}) FROM (VALUES ('app.bypass', true)) AS given (name, is_local)")
+        return Reply(201)
+
+    site.add(viewset(handle, {}))
+    kind, error, _ = site.send().exc_info
+    assert (kind, rows()) == (transaction.TransactionManagementError, 0)
+    assert "set_config(%s, %s, true)" in str(error)
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize(
+    "text", ["set_config(name, 'on', true)", "it's \\' set_config(a, b, c)", "SET LOCAL to remote"]
+)
+def test_text_beside_a_local_setting_stays_text(site, text):
+    """django-pghistory puts its setting in front of each statement."""
+
+    def handle(call):
+        with transaction.atomic():
+            return Reply(201, [run("SELECT %s, set_config('app.person', 'ann', true) -- set_config(a)", [text])])
+
+    site.add(viewset(handle, {}))
+    assert site.send().json() == [text]
+
+
+@pytest.mark.wide
+@on_postgresql
+def test_a_local_setting_that_the_server_does_not_know_fails_alone(site):
+    def handle(call):
+        with suppress(DatabaseError), transaction.atomic():
+            run("SET LOCAL of_a_later_version = 1")
+        effect()
+        return Reply(201)
+
+    site.add(viewset(handle, {}))
+    assert (site.send().status_code, rows()) == (201, 1)
 
 
 @pytest.mark.wide
