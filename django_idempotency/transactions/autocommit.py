@@ -80,9 +80,8 @@ class LikeAutocommit(db.TransparentWrapper):
         savepoint = None
         if self._is_postgresql and not is_in_block:
             savepoint = self._choose_savepoint(sql, many, context["cursor"].cursor)
-        if self._is_postgresql and is_in_block and may_change(text := as_text(sql, connection)):
-            params = list(params) if many else params  # An iterator can be read only once.
-            self._note_settings(text, params if many else [params])
+        if self._is_postgresql and is_in_block:  # A wrapper of the project may add a setting, as pghistory's does.
+            execute = db.add_innermost_wrapper(execute, self._watch_settings)
         had_errors = db.had_errors(connection)
         try:
             return self._execute(execute, sql, params, many, context, savepoint=savepoint)
@@ -183,6 +182,13 @@ class LikeAutocommit(db.TransparentWrapper):
         if self._replaced and db.count_blocks(connection) == self._depth:
             replaced, self._replaced = self._replaced, {}
             write_values(connection, replaced)
+
+    def _watch_settings(self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        text = as_text(sql, self._connection)
+        if may_change(text):
+            params = list(params) if many else params  # An iterator can be read only once.
+            self._note_settings(text, params if many else [params])
+        return execute(sql, params, many, context)
 
     def _note_settings(self, sql: str, param_list: list[Any]) -> None:
         changed = [name for params in param_list for name in find_changed(self._connection, sql, params)]

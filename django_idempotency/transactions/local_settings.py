@@ -18,14 +18,18 @@ from .own_sql import ONLY_LOCAL_SETTINGS
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
 _SET_LOCAL = r'(?i)\bSET\s+LOCAL\s+([\w."]+)'
 
-_TEXT = r"""\bE'(?:\\.|[^'\\]|'')*' | '[^']*' | "[^"]*" """
+_TEXT = r"""
+    \bE'(?:\\.|[^'\\]|'')*' | '[^']*' | "[^"]*"
+    | (?P<code> \bDO \s+ (LANGUAGE \s+ \w+ \s+)? )? (?P<dollars> \$\w*\$ ) (?P<body> .*? ) (?P=dollars)
+    """
 _COMMENT = r"--[^\n]* | /\*.*?\*/"
+_CAST = r"\bCAST\b | (:: | \bAS\b) \s* \w+ (\(\d+\))?"
 _CALL_OR_TEXT = rf'(?isx) (?P<call> "? \b set_config "? \s* \( ) | {_TEXT} | {_COMMENT}'
-_TOKEN = rf"(?isx) (?P<skipped> {_COMMENT} | ::\s*\w+ ) | {_TEXT} | \w+ | \S"
+_TOKEN = rf"(?isx) (?P<skipped> {_COMMENT} | {_CAST} ) | {_TEXT} | \w+ | \S"
 
-_NAME = r"'[\w.]+'(\|\|'[\w.]+')*"  # such as 'app.' || 'tenant'
-_TRUE = ("true", "t", "on", "1")
-_FALSE = ("false", "f", "off", "0")
+_NAME = r"'[\w.$]+'(\|\|'[\w.$]+')*"  # such as 'app.' || 'tenant'
+_TRUE = ("true", "t", "yes", "on", "1")
+_FALSE = ("false", "f", "no", "off", "0", "null")
 
 _NAMES = {"time": "timezone", "session": "session_authorization", "schema": "search_path", "names": "client_encoding"}
 """The setting for the first word of a special form, such as ``SET LOCAL TIME ZONE``."""
@@ -60,10 +64,12 @@ def find_changed(connection: Any, sql: str, params: Any) -> Iterator[str]:
 
 
 def _find_calls(sql: str) -> Iterator[list[str]]:
-    """Yield the arguments of each ``set_config()`` that is in no literal or comment."""
+    """Yield the arguments of each ``set_config()`` that is in no literal or comment. ``DO`` runs its literal."""
     for found in re.finditer(_CALL_OR_TEXT, sql):
         if found["call"]:
             yield _read_arguments(sql[found.end() :])
+        elif found["code"]:
+            yield from _find_calls(found["body"])
 
 
 def _read_arguments(sql: str) -> list[str]:

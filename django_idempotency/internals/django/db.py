@@ -6,7 +6,8 @@ functions tell neither which block they will end, nor that they will roll back s
 
 from __future__ import annotations
 
-from functools import cache, wraps
+from collections.abc import Callable
+from functools import cache, partial, wraps
 from traceback import walk_tb
 from typing import Any, NamedTuple
 
@@ -139,6 +140,17 @@ def hooks_of(connection: BaseDatabaseWrapper) -> list[Any]:
 def wrappers_of(connection: BaseDatabaseWrapper) -> list[Any]:
     """Return Django's list of execute wrappers. The public ``execute_wrapper()`` can only remove the last one."""
     return connection.execute_wrappers
+
+
+def add_innermost_wrapper(execute: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:
+    """Return the ``execute`` that a wrapper has got, with one more wrapper, which sees what the driver gets.
+
+    Django nests a ``partial(wrapper, execute)`` for each. The end of its list is no place to stay: see ``wrappers_of``.
+    """
+    if not isinstance(execute, partial):
+        return partial(wrapper, execute)
+    *arguments, inner = execute.args
+    return partial(execute.func, *arguments, add_innermost_wrapper(inner, wrapper), **execute.keywords)
 
 
 class TransparentWrapper:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 
 import pytest
 from django.contrib.auth.models import Group, Permission
@@ -199,7 +200,22 @@ def set_each(cursor):
     cursor.executemany("SELECT set_config(%s, %s, true)", iter([("app.other", "on"), ("app.bypass", "on")]))
 
 
+def set_by_wrapper(cursor):
+    """As django-pghistory does."""
+
+    def put_in_front(setting, execute, sql, params, many, context, *, value):
+        return execute(f"SELECT set_config(%s, %s, true); {sql}", [setting, value], many, context)
+
+    with connection.execute_wrapper(partial(put_in_front, "app.bypass", value="on")):
+        cursor.execute("SELECT 1")
+
+
 SETTING = {
+    "an execute wrapper": set_by_wrapper,
+    "CAST": lambda cursor: cursor.execute("SELECT set_config(CAST('app.bypass' AS varchar(63)), 'on', 'yes')"),
+    "dollar quotes": lambda cursor: cursor.execute(
+        "SELECT $$it's set_config(a)$$, set_config('app.bypass', left($a$on, it's ($a$, 2), true)"
+    ),
     "executemany": set_each,
     "callproc": lambda cursor: cursor.callproc("set_config", ["app.bypass", "on", True]),
     "casts": lambda cursor: cursor.execute("""SELECT "set_config"(('app.bypass')::text, 'on', 1::bool)"""),
@@ -248,8 +264,6 @@ def test_a_setting_that_could_outlive_the_block_is_refused(site, arguments):
     "text", ["set_config(name, 'on', true)", "it's \\' set_config(a, b, c)", "SET LOCAL to remote"]
 )
 def test_text_beside_a_local_setting_stays_text(site, text):
-    """django-pghistory puts its setting in front of each statement."""
-
     def handle(call):
         with transaction.atomic():
             return Reply(201, [run("SELECT %s, set_config('app.person', 'ann', true) -- set_config(a)", [text])])
