@@ -259,7 +259,6 @@ def test_every_request_gets_409_while_a_correction_runs(site):
     assert site.send(body={"amount": "2"}).json() == ["in-progress"] * 3
 
 
-@wide
 def test_a_correction_that_is_stopped_before_its_view_does_not_free_the_refused_request(site, monkeypatch):
     def fail(connection):
         raise OutcomeUnknown
