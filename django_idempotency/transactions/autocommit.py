@@ -80,7 +80,8 @@ class LikeAutocommit(db.TransparentWrapper):
         savepoint = None
         if self._is_postgresql and not is_in_block:
             savepoint = self._choose_savepoint(sql, many, context["cursor"].cursor)
-        if self._is_postgresql and is_in_block:  # A wrapper of the project may add a setting, as pghistory's does.
+        # A wrapper such as pghistory's adds a setting to each statement, also to the one that begins the block.
+        if self._is_postgresql and (is_in_block or (isinstance(sql, str) and sql.startswith("SAVEPOINT "))):
             execute = db.add_innermost_wrapper(execute, self._watch_settings)
         had_errors = db.had_errors(connection)
         try:

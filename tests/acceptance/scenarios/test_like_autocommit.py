@@ -200,18 +200,7 @@ def set_each(cursor):
     cursor.executemany("SELECT set_config(%s, %s, true)", iter([("app.other", "on"), ("app.bypass", "on")]))
 
 
-def set_by_wrapper(cursor):
-    """As django-pghistory does."""
-
-    def put_in_front(setting, execute, sql, params, many, context, *, value):
-        return execute(f"SELECT set_config(%s, %s, true); {sql}", [setting, value], many, context)
-
-    with connection.execute_wrapper(partial(put_in_front, "app.bypass", value="on")):
-        cursor.execute("SELECT 1")
-
-
 SETTING = {
-    "an execute wrapper": set_by_wrapper,
     "CAST": lambda cursor: cursor.execute("SELECT set_config(CAST('app.bypass' AS varchar(63)), 'on', 'yes')"),
     "dollar quotes": lambda cursor: cursor.execute(
         "SELECT $$it's set_config(a)$$, set_config('app.bypass', left($a$on, it's ($a$, 2), true)"
@@ -270,6 +259,27 @@ def test_text_beside_a_local_setting_stays_text(site, text):
 
     site.add(viewset(handle, {}))
     assert site.send().json() == [text]
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize("savepoint", [True, False])
+@pytest.mark.parametrize("wrapper_first", [True, False])
+def test_a_setting_that_an_execute_wrapper_adds_ends_with_the_block(site, savepoint, wrapper_first):
+    def put_in_front(setting, execute, sql, params, many, context, *, value):
+        """As django-pghistory does, also with the SAVEPOINT that begins the block."""
+        return execute(f"SELECT set_config(%s, %s, true); {sql}", [setting, value], many, context)
+
+    def handle(call):
+        wrapper = connection.execute_wrapper(partial(put_in_front, "app.bypass", value="on"))
+        block = transaction.atomic(savepoint=savepoint)
+        outer, inner = (wrapper, block) if wrapper_first else (block, wrapper)
+        with outer, inner:
+            inside = run("SELECT 1")  # The first result is that of set_config().
+        return Reply(201, [inside, run("SELECT current_setting('app.bypass')")])
+
+    site.add(viewset(handle, {}))
+    assert site.send().json() == ["on", ""]
 
 
 @pytest.mark.wide
