@@ -27,6 +27,13 @@ def as_text(sql: Any, connection: BaseDatabaseWrapper) -> str:
     return sql if isinstance(sql, str) else str(sql.as_string(connection.connection))
 
 
+def fill_in(sql: str, params: Any, connection: BaseDatabaseWrapper) -> str:
+    """Return the statement with its parameters as literals. This sends nothing."""
+    from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
+
+    return ClientCursor(connection.connection).mogrify(sql, params)
+
+
 def is_plain_cursor(cursor: Any) -> bool:
     """Return whether a cursor sends its text at once and unchanged, and shows it to nobody.
 

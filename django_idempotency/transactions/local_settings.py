@@ -13,6 +13,7 @@ from typing import Any
 
 from django.db.transaction import TransactionManagementError
 
+from ..internals.psycopg import fill_in
 from .own_sql import ONLY_LOCAL_SETTINGS
 
 _MAY_CHANGE = re.compile(r"\bSET\s+LOCAL\b|\bset_config\b", re.IGNORECASE)
@@ -47,12 +48,10 @@ def find_changed(connection: Any, sql: str, params: Any) -> Iterator[str]:
 
     :raises TransactionManagementError: the statement computes which setting it changes, or for how long.
     """
-    from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
-
     for written in re.findall(_SET_LOCAL, sql):
         name = written.replace('"', "").lower()
         yield _NAMES.get(name, name)
-    for arguments in _find_calls(ClientCursor(connection.connection).mogrify(sql, params)):
+    for arguments in _find_calls(fill_in(sql, params, connection)):
         name, is_local = arguments[0], arguments[-1].strip("'")
         if is_local in _TRUE and re.fullmatch(_NAME, name):
             yield re.sub(r"['|]", "", name)

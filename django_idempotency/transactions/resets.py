@@ -21,6 +21,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
+from ..internals.psycopg import fill_in
 from .own_sql import ONLY_LOCAL_SETTINGS, execute_unwrapped
 from .statements import split
 
@@ -92,14 +93,13 @@ class Resets(db.TransparentWrapper):
         return result
 
     def _read(self, connection: Any, sql: Any, params: Any) -> None:
-        from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
         from psycopg.sql import Composable
 
         if isinstance(sql, Composable):
             sql = sql.as_string(connection.connection)
         if not isinstance(sql, str) or not _SETTING.search(sql) or ONLY_LOCAL_SETTINGS in sql:
             return
-        statements = split(ClientCursor(connection.connection).mogrify(sql, params))
+        statements = split(fill_in(sql, params, connection))
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]
         elif all(map(_LOCAL.fullmatch, statements)):
