@@ -192,7 +192,9 @@ def test_a_local_setting_ends_with_the_block_of_the_view(site, mode, savepoint):
 
     site.add(viewset(handle, {"mode": mode}))
     inside, after, work_mem = site.send().json()
+    of_session = run("SELECT current_setting('app.computed')")
     run("RESET app.person; RESET app.kept; RESET app.computed")
+    assert of_session == "on"
     assert (inside, after) == (["on", "root", "77MB", "yes", "admin"], ["", "ann", work_mem, "yes", ""])
 
 
