@@ -341,11 +341,10 @@ def cut_off():
 
 @pytest.mark.wide
 @postgres_only
-@pytest.mark.filterwarnings("ignore:<psycopg.Connection .* was deleted while still open:ResourceWarning")
 class TestGoneMeanwhile:
     @pytest.fixture(autouse=True)
     def _collect_killed_connections(self):
-        """Now and then, one whose session these tests have ended is dropped unclosed. No later test must meet it."""
+        """A connection that is dropped unclosed must fail the test that has ended its session, and no later one."""
         yield
         gc.collect()
 
