@@ -45,7 +45,7 @@ LONG = SECONDS >= 120
 
 CLIENTS = 6
 LATER = {"in-progress", "lease-lost", "store-unavailable", "transaction-conflict", "outcome-unknown"}
-HURRY = {"IDEMPOTENCY_LEASE": "1", "IDEMPOTENCY_STALE_AFTER": "1", "PROCESSOR_TIMEOUT": "0.5"}
+HURRY = {"IDEMPOTENCY_LEASE": "1", "IDEMPOTENCY_STALE_AFTER": "1", "PROCESSOR_TIMEOUT": "0.5", "MAIL_TIMEOUT": "0.5"}
 """Leases end and claims become stale while the test can wait for it, here and at whoever sweeps."""
 
 # The end comes on top: everybody stops, every intent is asked for, and what was interrupted is ended.

@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from example_project.settings import *  # noqa: F403
-from example_project.settings import IDEMPOTENCY, env
+from example_project.settings import IDEMPOTENCY, MAIL_TIMEOUT, env
 from tests.support.databases import claim_paths
 
 IDEMPOTENCY = IDEMPOTENCY | {
@@ -12,6 +12,7 @@ IDEMPOTENCY = IDEMPOTENCY | {
     "RENEWAL_CAP": timedelta(seconds=env.float("IDEMPOTENCY_RENEWAL_CAP", default=900)),
     "STALE_AFTER": timedelta(seconds=env.float("IDEMPOTENCY_STALE_AFTER", default=20)),
 }
+MAIL_TIMEOUT = env.float("MAIL_TIMEOUT", default=MAIL_TIMEOUT)
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="tests.support.sites.charges_urls")
 
 claim_paths.choose_in_server()
