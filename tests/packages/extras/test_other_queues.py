@@ -213,9 +213,8 @@ def test_a_message_that_the_latest_release_has_stored_is_sent(shop, way, order):
 
 
 @pytest.mark.parametrize("way", [*ON_REDIS, "django-huey", "rq refresh"])
-def test_a_sweeper_of_the_latest_release_sends_a_new_message_or_keeps_it(shop, way, order):
+def test_a_sweeper_of_the_latest_release_sends_a_new_message(shop, way, order):
     leave_unsent(shop, way, order)
-    is_readable = way in ("huey", "q", "dramatiq")
-    assert shop.call("sweep", released=True) == {"tasks_sent" if is_readable else "tasks_kept": 1}
+    assert shop.call("sweep", released=True) == {"tasks_sent": 1}
     shop.call("sweep")
     assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])

@@ -20,6 +20,7 @@ RELEASES = {
     "0.9.0": "a2398300636feaf6c3ecfdd357d68141607945b9",
     "1.0.0": "b4daebd75b03e2d19bbfb6c5b80f534b859e5cc2",
     "2.0.0": "e5981286315971cb6678a97188ba8e317987973a",
+    "3.0.0": "6ce476604d1f296ff05cbae1db73e9a608109853",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -35,6 +36,7 @@ FORMATS = {
     7: "e78c7191984999433ce4ad11d44a5988a4ac032a",  # It comes before 0.6.0, and reports the version 0.5.0.
     8: RELEASES["1.0.0"],
     9: RELEASES["2.0.0"],
+    10: RELEASES["3.0.0"],
 }
 
 
