@@ -1,8 +1,9 @@
 """Workers of the latest release beside today's, and after a rollback, with and without ENCRYPTION_KEYS."""
 
 import signal
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
+from unittest.mock import patch
 from uuid import uuid4
 
 import pytest
@@ -20,18 +21,36 @@ each_earlier_mode = pytest.mark.parametrize("path", [f"/drf/was_{mode}/" for mod
 AT_MOST_ONCE = "/drf/was_atomic/"
 
 
-@pytest.fixture(scope="module")
-def deployment(release, folder):
-    """Two workers of each side. The "dying" ones never serve themselves, so they have no threads and can fork."""
-    codes = {"old": release("latest"), "new": ROOT, "format 8": release(8)}  # The last lacks AT_MOST_ONCE mode.
-    codes |= {f"dying {name}": code for name, code in codes.items()}
-    with scratch_database(folder) as database, ExitStack() as stack:
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setenv("SHOP_URLS", "shop.reserved")
+@contextmanager
+def running_workers(codes, database, folder):
+    """Two workers of each code. The "dying" ones never serve themselves, so they have no threads and can fork."""
+    codes = codes | {f"dying {name}": code for name, code in codes.items()}
+    with ExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setenv("SHOP_URLS", "shop.reserved")
             workers = {name: stack.enter_context(running(code, database, folder)) for name, code in codes.items()}
+        yield workers
+
+
+@pytest.fixture(scope="module")
+def database(folder):
+    with scratch_database(folder) as database:
+        yield database
+
+
+@pytest.fixture(scope="module")
+def deployment(release, database, folder):
+    with running_workers({"old": release("latest"), "new": ROOT}, database, folder) as workers:
         workers["old"].ask("install")
         workers["new"].ask("migrate")
         yield workers
+
+
+@pytest.fixture(scope="module")
+def format_8(release, deployment, database, folder):
+    """Add workers that lack AT_MOST_ONCE mode. A narrow run skips the tests that need them, and only those."""
+    with running_workers({"format 8": release(8)}, database, folder) as workers, patch.dict(deployment, workers):
+        yield
 
 
 @pytest.fixture(params=["default settings", "encryption keys"])
@@ -96,8 +115,7 @@ def test_no_side_runs_an_interrupted_correction_again(sides, first):
     assert sides.new.ask("post", **refused)["status"] == 400
     die_in("run", sides, first, corrected)
     assert_interrupted(sides, corrected, runs=2)
-    if first == "new":  # The old side leaves the refusal in its place.
-        assert_interrupted(sides, refused, runs=2)
+    assert_interrupted(sides, refused, runs=2)
 
 
 @each_side
@@ -115,14 +133,14 @@ def test_a_running_correction_keeps_the_other_side_waiting(sides, first):
 
 
 @each_earlier_mode
-def test_a_view_that_now_has_at_most_once_mode_replays_what_its_earlier_mode_has_answered(sides, path):
+def test_a_view_that_now_has_at_most_once_mode_replays_what_its_earlier_mode_has_answered(format_8, sides, path):
     case = cases.request(sides.key, path)
     answer = sides.workers["format 8"].ask("post", **case)
     assert answer["status"] == 201
     assert_retries_run_nothing(sides, case, answer)
 
 
-def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(sides):
+def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(format_8, sides):
     case = cases.request(sides.key, "/drf/was_phased/")
     die_in("capture", sides, "format 8", case)
     sides.new.ask("post", **case)
@@ -131,7 +149,7 @@ def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_a
     assert count_effects(sides) == {"plan": 1, "authorise": 1, "capture": 2, "receipt": 1}
 
 
-def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(sides):
+def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(format_8, sides):
     case = cases.request(sides.key, "/drf/was_leased/")
     die_in("run", sides, "format 8", case)
     die_in("run", sides, "new", case)
