@@ -1,0 +1,113 @@
+"""Where a generated project may differ from the same project without this package, and where the manual says so."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from django.core.exceptions import PermissionDenied
+from django.http import Http404
+from rest_framework.exceptions import ValidationError
+
+from django_idempotency import IdempotencyMode
+
+from .surroundings import CLIENT_ERRORS
+
+LASTING = ("row", "mail", "task")
+
+
+class Difference(NamedTuple):
+    """:param excuses: returns what may differ in a ``Case``, such as "answer" or ``("missing", "row", "handler")``."""
+
+    page: str
+    sentence: str
+    excuses: Callable
+
+
+class Case:
+    """A project, and what it does without this package."""
+
+    def __init__(self, project, oracle, has_key):
+        self.project, self.oracle = project, oracle
+        self.is_transactional = has_key and project.mode in (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED)
+        self.is_at_most_once = has_key and project.mode is IdempotencyMode.AT_MOST_ONCE
+        self.is_phased = project.mode is IdempotencyMode.PHASED
+        self.ran = {piece for trace, piece in oracle.traces if trace == "run"}
+
+        self.inside = self._find_inside()
+        """The pieces that run between the claim and the end of the protection."""
+        self.before = self.ran & {"authentication", "login.before", "outer.before", "base.before"} - self.inside
+        """Those in the view that run before the claim."""
+
+        self.error = project.end if isinstance(project.end, type) else None
+        self.catcher = next((each for each in ("inner", "base", "outer") if f"{each}.catch" in self.ran), None)
+        is_answered_by_rest = project.is_rest and self.error in (Http404, PermissionDenied, ValidationError)
+        self.escapes = self.error and not is_answered_by_rest and f"{self.catcher}.catch" not in self.inside
+        """Whether the handler's exception leaves the protection."""
+        self.is_crash = self.escapes and self.error not in CLIENT_ERRORS and not self._is_refused_by_middleware()
+        is_caught_as_500 = self.error is RuntimeError and self.catcher and self._answer_of_catcher() != "redirect"
+        self.is_5xx = project.end == 500 or is_caught_as_500
+
+    def _find_inside(self):
+        project = self.project
+        names = ["handler", "inner.", "exception_handler", "process_template_response"]
+        if not project.is_base_outside:
+            names += ["base.after", "base.catch"] if project.is_rest else ["base."]
+        if project.caller == "by a batch":
+            names += ["base.", "outer.", "login.", "authentication"]
+        return {each for each in self.ran if each.startswith(tuple(names)) and not each[-1].isdigit()}
+
+    def _answer_of_catcher(self):
+        return getattr(self.project, self.catcher).answer
+
+    def _is_refused_by_middleware(self):
+        return self.middleware_catches() and not self.catcher and self.project.middleware_answer != "redirect"
+
+    def middleware_catches(self):
+        return "process_exception" in self.project.hooks and self.error in self.project.caught_by_middleware
+
+
+def find_excused(project, oracle, *, has_key):
+    case = Case(project, oracle, has_key)
+    return {excuse for each in DIFFERENCES for excuse in each.excuses(case) or ()}
+
+
+def missing(pieces, traces=LASTING):
+    return [("missing", trace, piece) for piece in pieces for trace in traces]
+
+
+def added(pieces, traces=LASTING):
+    return [("added", trace, piece) for piece in pieces for trace in traces]
+
+
+def rolled_back(case):
+    if case.is_transactional and (case.is_crash or case.is_5xx):
+        return ["rerun", *missing(case.inside)]
+
+
+def released(case):
+    is_refusal = case.error is not None or case.project.end in (400, 404)
+    if case.is_transactional and is_refusal:
+        return ["rerun"]
+
+
+def without_operation(case):
+    if case.is_phased and case.project.end != 201:
+        return ["rerun"]
+
+
+def interrupted(case):
+    if case.is_at_most_once and (case.is_5xx or (case.is_crash and not case.catcher)):
+        return ["interrupted"]
+
+
+def dropped_messages(case):
+    if case.is_transactional and case.project.atomic_requests and case.error:
+        return missing(case.inside, ["task"])
+
+
+DIFFERENCES = [
+    Difference("how-to/views.md", "A 5xx or a crash rolls the view's writes back", rolled_back),
+    Difference("how-to/outcomes.md", "released, unless [the view has written]", released),
+    Difference("how-to/views.md", "", without_operation),
+    Difference("how-to/views.md", "ends in a 5xx, a 408 or an exception, or its worker dies", interrupted),
+    Difference("how-to/tasks.md", "A rollback drops the message", dropped_messages),
+]
