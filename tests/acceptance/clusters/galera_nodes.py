@@ -4,7 +4,6 @@ import getpass
 import os
 import shutil
 import signal
-import socket
 import subprocess
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -12,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 import MySQLdb
 
+from example_project.demo.ports import reserve_port
 from tests.support.timing.waiting import eventually
 
 # Under root, the rsync of a state transfer would write as nobody.
@@ -89,8 +89,7 @@ def cluster():
     with ExitStack() as stack:
         home = Path(stack.enter_context(TemporaryDirectory(prefix="galera", ignore_cleanup_errors=True)))
         shutil.chown(home, USER)
-        with ExitStack() as held:
-            ports = [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(12)]
+        ports = [reserve_port() for _ in range(12)]
         nodes = [Node(home / f"node{number}", ports[number::3]) for number in range(3)]
         install = ["mariadb-install-db", *nodes[0].options, "--auth-root-authentication-method=normal"]
         subprocess.run([*install, "--skip-test-db"], check=True, stdout=subprocess.DEVNULL)

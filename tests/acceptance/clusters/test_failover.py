@@ -15,6 +15,7 @@ import psycopg
 import pytest
 
 from example_project.demo import postgres
+from example_project.demo.ports import reserve_port
 from tests.support.processes.poolers import pgbouncer
 from tests.support.timing import waiting
 
@@ -31,7 +32,7 @@ END_LEASES = "UPDATE idempotency_key_in_flight SET lease_expires_at = now() - in
 class Node:
     def __init__(self, stack, copy_of=None):
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=postgres._shared_tmp())))
-        self.data, self.port = self.home / "data", postgres._free_port()
+        self.data, self.port = self.home / "data", reserve_port()
         self.binaries = postgres.find_binaries(postgres.chosen_version())
         self.url = f"postgres://postgres:{PASSWORD}@127.0.0.1:{self.port}/postgres"
         self.entry = {

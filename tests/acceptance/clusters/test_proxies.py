@@ -11,6 +11,7 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import connection
 
+from example_project.demo.ports import reserve_port
 from tests.support.processes.servers import served
 from tests.support.repository.recipes import find_recipe
 from tests.support.timing.waiting import eventually
@@ -57,8 +58,7 @@ def proxy(request, committed_on_server, upstreams, arrivals, tmp_path):
     program = shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")
     if program is None:
         (pytest.fail if os.environ.get("CI") == "true" else pytest.skip)(f"{request.param} is not installed")
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = reserve_port()
     text, options = PROXIES[request.param](tmp_path)
     for printed, real in enumerate((port, *upstreams), 8000):
         text = text.replace(f":{printed}", f":{real}")

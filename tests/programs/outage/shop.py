@@ -7,8 +7,9 @@ from pathlib import Path
 
 import psycopg
 
+from example_project.demo.ports import reserve_port
 from tests.programs.soak.deployment import Installation
-from tests.programs.soak.processes import Processes, find_port
+from tests.programs.soak.processes import Processes
 
 from .banks import Banks
 
@@ -37,7 +38,7 @@ def open_shop(folder, database_url, *, call_seconds, receipts):
 class Shop(Installation):
     def __init__(self, processes, banks, database):
         self.banks, self.database = banks, database
-        self.redis_port = find_port()
+        self.redis_port = reserve_port()
         super().__init__(processes, bank_port=banks.server_port, redis_port=self.redis_port)
         shutil.copytree(Path(__file__).with_name("checkout"), processes.folder / "checkout")
 

@@ -8,9 +8,10 @@ from contextlib import suppress
 
 import psycopg
 
+from example_project.demo.ports import reserve_port
 from example_project.demo.postgres import find_binaries
 
-from .processes import ask, find_port
+from .processes import ask
 
 PROGRAMS = ("etcd", "haproxy", "patroni", "pgbouncer", "pgrep", "redis-server", "setpriv")
 POSTGRES = "15"  # the newest that the Patroni of Debian 12 knows
@@ -61,7 +62,7 @@ class Node:
 
     def __init__(self, name, processes, etcd):
         self.name, self.processes, self.etcd = name, processes, etcd
-        self.port, self.api = find_port(), find_port()
+        self.port, self.api = reserve_port(), reserve_port()
         self.data = processes.data / name
 
     def start(self):
@@ -118,13 +119,13 @@ class Node:
 class Cluster:
     def __init__(self, processes):
         self.processes = processes
-        self.front, self.primary, self.pooler, self.redis, self.etcd = (find_port() for _ in range(5))
-        self.web = [find_port(), find_port()]
+        self.front, self.primary, self.pooler, self.redis, self.etcd = (reserve_port() for _ in range(5))
+        self.web = [reserve_port(), reserve_port()]
         self.nodes = [Node(f"node{number}", processes, self.etcd) for number in range(2)]
 
     def start(self):
         start, write = self.processes.start_server, self.processes.write
-        clients, peers = f"http://127.0.0.1:{self.etcd}", f"http://127.0.0.1:{find_port()}"
+        clients, peers = f"http://127.0.0.1:{self.etcd}", f"http://127.0.0.1:{reserve_port()}"
         start(
             "etcd",
             "etcd",

@@ -2,10 +2,8 @@
 
 import os
 import pwd
-import random
 import shutil
 import signal
-import socket
 import subprocess
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
@@ -15,16 +13,6 @@ from tests.support.timing.waiting import eventually
 PATH = f"{os.environ['PATH']}:/usr/sbin"
 PATIENCE = 180
 """Seconds for anything to happen: a failover on a busy machine must fit."""
-
-# Below those that the kernel hands out: no connection takes the port of a server while that is down.
-_ports = iter(random.sample(range(20000, 32000), 1000))
-
-
-def find_port():
-    for port in _ports:
-        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
-    raise RuntimeError("No port is free.")
 
 
 def ask(port, path, key=None):
