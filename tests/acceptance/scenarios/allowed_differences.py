@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from django.core.exceptions import PermissionDenied
+from django.db import connection
 from django.http import Http404
 from rest_framework.exceptions import ValidationError
 
@@ -104,10 +105,63 @@ def dropped_messages(case):
         return missing(case.inside, ["task"])
 
 
+def sent_at_once(case):
+    if case.is_transactional and "row" not in case.project.traces.effects.get("handler", ()):
+        return [("repeated", "task")] if case.is_crash or case.is_5xx else None
+
+
+def early_exception_hooks(case):
+    is_ours_to_answer = case.escapes and case.error not in CLIENT_ERRORS and not case.project.atomic_requests
+    if not (case.is_transactional and is_ours_to_answer and "process_exception" in case.project.hooks):
+        return None
+    excuses = added(["process_exception"], ("run", "message", *LASTING))
+    if case.middleware_catches() and case.project.middleware_answer != "redirect":
+        # The code around the view gets the middleware's response in place of the exception.
+        outside = [f"{name}.{moment}" for name in ("base", "outer", "login") for moment in ("after", "catch")]
+        excuses += [*added(outside, ("run", "message", *LASTING)), *missing(outside, ("run", "message", *LASTING))]
+        excuses += ["answer"]
+    return excuses
+
+
+def committed_before_claim(case):
+    if not case.project.atomic_requests:
+        return None
+    is_leased = case.is_transactional and case.project.mode is IdempotencyMode.LEASED
+    has_new_user = case.is_at_most_once and "creates" in (case.project.login or "")
+    if is_leased or case.is_phased or has_new_user or (case.is_at_most_once and connection.vendor == "sqlite"):
+        return [*added(case.before), *missing(["in the wrapper", "after the wrapper"], ["app.tenant"])]
+
+
+def outside_transaction(case):
+    if case.is_phased and case.project.atomic_requests:
+        return [*added(case.ran - {"handler"}), ("missing", "app.user", "after the wrapper")]
+
+
+def setting_in_phase(case):
+    if case.is_phased and case.project.wrapper == "adds a setting":
+        return [("added", "app.user", "after the wrapper")]
+
+
+def recorded_refusal(case):
+    if case.is_transactional and case.project.atomic_requests and case.error:
+        return added(case.ran - {"handler"})
+
+
+VIEWS = "how-to/views.md"
 DIFFERENCES = [
-    Difference("how-to/views.md", "A 5xx or a crash rolls the view's writes back", rolled_back),
+    Difference(VIEWS, "A 5xx or a crash rolls the view's writes back", rolled_back),
     Difference("how-to/outcomes.md", "released, unless [the view has written]", released),
-    Difference("how-to/views.md", "", without_operation),
-    Difference("how-to/views.md", "ends in a 5xx, a 408 or an exception, or its worker dies", interrupted),
+    Difference(
+        "how-to/outcomes.md",
+        "In [PHASED mode](views.md#choose-a-mode), a release rolls nothing back",
+        without_operation,
+    ),
+    Difference(VIEWS, "ends in a 5xx, a 408 or an exception, or its worker dies", interrupted),
     Difference("how-to/tasks.md", "A rollback drops the message", dropped_messages),
+    Difference("how-to/tasks.md", "**A message goes out at once** before the view's first write", sent_at_once),
+    Difference("explanation/limits.md", "a middleware's `process_exception` gets it first", early_exception_hooks),
+    Difference(VIEWS, "the claim commits what was done before the handler", committed_before_claim),
+    Difference(VIEWS, "A view in PHASED mode has no transaction but those of its phases", outside_transaction),
+    Difference("how-to/tenants.md", "In a phase, a nested `@once` function or a stored function", setting_in_phase),
+    Difference(VIEWS, "the writes of the code around the handler commit with that record", recorded_refusal),
 ]

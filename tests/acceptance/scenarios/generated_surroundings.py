@@ -31,7 +31,7 @@ from django_idempotency.urls import protect
 
 from . import surroundings
 from .generated_views import Refused
-from .surroundings import ANSWERS, CLIENT_ERRORS, EFFECTS, LOGINS, WRAPPERS, Around, Traces, read_setting
+from .surroundings import ANSWERS, CLIENT_ERRORS, EFFECTS, LOGINS, WRAPPERS, Around, Traces
 
 WAYS = {
     "function": ("idempotent_view", "protect"),
@@ -88,7 +88,9 @@ class Project:
                 self.traces.effects[piece] = effects
 
     def _choose_handler(self):
-        self.end = self.choose("end", RETURNED + RAISED + [exceptions.ValidationError] * 2 * self.is_rest)
+        # In PHASED mode, a success must come from an operation.
+        returned = [201] * 6 + [400, 404] if self.mode is IdempotencyMode.PHASED else RETURNED
+        self.end = self.choose("end", returned + RAISED + [exceptions.ValidationError] * 2 * self.is_rest)
         # In PHASED mode, only an operation may act.
         if self.mode is not IdempotencyMode.PHASED or self.end == 201:
             self.give_effects(OF_HANDLER, chance=0.6)
@@ -119,6 +121,17 @@ class Project:
         self.is_base_outside = self.way == "protect" and not self.is_rest
         if self.base and self.way != "protect":
             self.is_base_outside = self.choose("base is outside", [False, True])
+        self._keep_to_rules()
+
+    def _keep_to_rules(self):
+        """Take back the choices that make a project wrong, whatever this package does."""
+        if self.is_rest and self.atomic_requests:  # The REST framework has marked the transaction for rollback.
+            for piece in ("base.after", "outer.after"):
+                self.traces.effects[piece] = [each for each in self.traces.effects.get(piece, ()) if each != "row"]
+        if self.mode is IdempotencyMode.PHASED:  # Only its operation may act, or report a success.
+            for around in filter(None, [self.inner, None if self.is_base_outside else self.base]):
+                around.answer = "JSON"
+                self.traces.effects.pop(f"{around.name}.after", None)
 
     def _choose_around(self, name, is_possible):
         if not is_possible or self.random.random() < 0.3:
@@ -130,11 +143,12 @@ class Project:
     # The handler.
 
     def act(self, request):
-        """Return the settings that the handler's later queries see."""
         wrapper = WRAPPERS[self.wrapper]("ann") if self.wrapper and connection.vendor == "postgresql" else nullcontext()
         with wrapper, transaction.atomic() if self.has_block else nullcontext():
             self.traces.leave(OF_HANDLER, request)
-        return {"user": read_setting("app.user"), "tenant": read_setting("app.tenant")}
+            self.traces.note_settings("in the wrapper")
+        self.traces.note_settings("after the wrapper")
+        return {"for": request.user.username}
 
     def handle(self, request):
         assert request.user.is_authenticated
@@ -187,7 +201,10 @@ class Project:
 
         base, members = View, {"post": post if self.is_async else lambda _, request: self.handle(request)}
         if self.kind == "FormView":
-            base, members = FormView, {"form_class": forms.Form, "form_valid": lambda view, _: self.handle(view.request)}
+            base, members = (
+                FormView,
+                {"form_class": forms.Form, "form_valid": lambda view, _: self.handle(view.request)},
+            )
         inside, outside = self._list_bases()
         cls = _class(*inside, base, **members)
         if self._way == "idempotent_view":
@@ -196,7 +213,9 @@ class Project:
         return _class(*access, *outside, cls).as_view()
 
     def _build_rest_view(self):
-        members = {"authentication_classes": [surroundings.rest_authentication(self._authenticate)]} if self.login else {}
+        members = (
+            {"authentication_classes": [surroundings.rest_authentication(self._authenticate)]} if self.login else {}
+        )
         if self.kind == "api_view":
 
             def view(request):

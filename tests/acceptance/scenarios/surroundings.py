@@ -42,6 +42,11 @@ class Traces:
             else:
                 messages.info(request, piece)
 
+    def note_settings(self, when):
+        for name in ("app.user", "app.tenant"):
+            if read_setting(name):
+                self.counted[name, when] += 1
+
 
 def page(request, status):
     return TemplateResponse(request, engines["django"].from_string("A page {{ note }}"), {"note": ""}, status=status)
@@ -94,7 +99,9 @@ def middleware(traces, hooks, caught, answer):
         response["X-Themed"] = "yes"
         return response
 
-    optional = {each.__name__: each for each in (process_exception, process_template_response) if each.__name__ in hooks}
+    optional = {
+        each.__name__: each for each in (process_exception, process_template_response) if each.__name__ in hooks
+    }
     return type("Middleware", (), {"__init__": __init__, "__call__": __call__, **optional})
 
 
@@ -244,4 +251,4 @@ WRAPPERS = {"adds a setting": adding_to_each_statement, "remembers a setting": r
 
 
 def as_json(status, data):
-    return HttpResponse(json.dumps(data), status=status, content_type="application/json")
+    return HttpResponse(json.dumps(data, separators=(",", ":")), status=status, content_type="application/json")

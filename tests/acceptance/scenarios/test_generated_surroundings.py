@@ -15,7 +15,7 @@ from django.contrib.messages import get_messages
 from django.core import mail
 from django.test import AsyncClient, Client
 
-from .allowed_differences import DIFFERENCES, find_excused
+from .allowed_differences import DIFFERENCES, LASTING, find_excused
 from .generated_surroundings import OF_HANDLER, Project
 from .generated_views import take_tasks
 from .kinds_of_write import read_rows
@@ -121,9 +121,9 @@ def assert_alike(outcome, oracle, project, *, has_key):
 
 
 def assert_repeats_nothing(retry, first, oracle, project):
-    lasting = [(effect, OF_HANDLER) for effect in ("row", "mail", "task")]
-    assert not [each for each in lasting if retry.traces[each] and first.traces[each]]
     excused = find_excused(project, oracle, has_key=True)
+    lasting = [(effect, OF_HANDLER) for effect in LASTING if ("repeated", effect) not in excused]
+    assert not [each for each in lasting if retry.traces[each]]
     if retry.traces["run", OF_HANDLER]:
         assert "rerun" in excused
         assert not [each for each in lasting if first.traces[each]]

@@ -1,0 +1,40 @@
+"""The key of a view covers the requests without one that the view makes itself, such as the items of a batch.
+
+An item is covered only if the batch's key keeps the promise of the item's own mode.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from django.db import connections
+
+from ..claims.claim import find_current_claim
+from ..core.scope import is_of_function
+from ..core.states import IdempotencyMode
+from ..transactions.on_commit import is_in_hook
+
+_ROLL_BACK = (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED)
+
+_COVERED_MODES = {
+    IdempotencyMode.ATOMIC: _ROLL_BACK,
+    IdempotencyMode.LEASED: _ROLL_BACK,
+    IdempotencyMode.AT_MOST_ONCE: tuple(IdempotencyMode),
+    IdempotencyMode.PHASED: (),  # Its view runs again for each retry, up to the operation's first new step.
+}
+
+
+def is_covered(mode: IdempotencyMode) -> bool:
+    """Return whether a request without a key, to a view of this mode, is part of a request that holds one."""
+    claim = find_current_claim()
+    if claim is None or is_of_function(claim.row.scope) or mode not in _COVERED_MODES[claim.policy.mode]:
+        return False
+    # Another thread may have a copy of the context, but has its own connection.
+    is_same_thread = connections[claim.store.alias] is claim.connection
+    return is_same_thread and not is_in_hook.get() and not _is_in_eager_task()
+
+
+def _is_in_eager_task() -> bool:
+    """In production, a worker would send the request, and need a key."""
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    return bool(task and task.request.is_eager)
