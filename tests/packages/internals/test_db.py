@@ -6,6 +6,7 @@ and cursors in scenarios/test_unread_generators.py.
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -174,3 +175,16 @@ def test_a_failed_save_leaves_its_error_on_the_connection(connection):
         with pytest.raises(ValueError, match="expected a number") as raised:
             Group(id="many").save(force_insert=True)
         assert connection.rollback_exc is raised.value
+
+
+def test_a_statement_can_pass_chosen_wrappers_alone(connection):
+    seen = []
+
+    def note(name, execute, sql, params, many, context):
+        result = execute(sql, params, many, context)
+        seen.append((name, context["cursor"].fetchone()))
+        return result
+
+    with connection.execute_wrapper(partial(note, "installed")):
+        db.execute_through(connection, [partial(note, "outer"), partial(note, "inner")], "SELECT 1")
+    assert seen == [("inner", (1,)), ("outer", None)]

@@ -14,6 +14,7 @@ DATABASE_PATHS = (
     "tests/acceptance/scenarios/test_kept_writes.py",
     "tests/acceptance/scenarios/test_like_autocommit.py",
     "tests/acceptance/scenarios/test_transactions.py",
+    "tests/acceptance/scenarios/test_wrapper_settings.py",
     "tests/integration/claims",
     "tests/integration/recovery",
     "tests/integration/retention",

@@ -1,0 +1,168 @@
+"""End a ``SET LOCAL`` where its transaction would end without a key. It may keep row-level security switched off.
+
+A setting ends with the view's outermost ``atomic()`` block. Outside any block, one that an execute wrapper has added
+ends with its statement, and the view's own stays.
+
+A wrapper may remember what it has set. So whenever settings end, the wrappers see a rollback to a savepoint, after
+which they must expect that. One that does not set its value again even then counts on the whole transaction. Its
+setting therefore lasts until a wrapper leaves the connection, or until the write or block that has brought it fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from django.db.transaction import TransactionManagementError
+
+from ..internals.django import db
+from ..internals.django.db_patches import save_rows
+from ..internals.psycopg import as_text
+from .local_settings import Values, find_changed, may_change, read_values, write_values
+from .own_sql import execute_unwrapped
+from .state import is_busy
+from .statements import may_write
+
+_SAVEPOINT = "idempotency_settings"
+
+# Both change nothing, and need no privilege.
+_SOME_READ = "SELECT 1"
+_SOME_WRITE = "UPDATE pg_catalog.pg_settings SET setting = setting WHERE false"
+
+Execute = Callable[..., Any]
+
+
+class SettingEnds:
+    """Follows the local settings of one connection to PostgreSQL, from the start of a handler."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._depth = db.count_blocks(connection)
+        self._is_in_wrappers = False
+        """If so, a further statement is a wrapper's, and not the view's."""
+        self._replaced: Values = {}
+        """The earlier values of the settings that end with the open block, or else with the present statement."""
+        self._added: Values = {}
+        """Those of the settings that wrappers have added to the present statement."""
+        self._repeated: set[str] = set()
+        """The settings that a wrapper is known to set again."""
+        self._lasting: Values = {}
+        """The earlier values of those that it sets only once."""
+        self._wrappers_of_lasting: list[Execute] = []
+
+    def may_act(self) -> bool:
+        """Return whether a statement outside any block must pass ``execute``. Without wrappers, none does."""
+        return bool(self._lasting) or db.has_other_wrappers(self._connection)
+
+    def execute(self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        connection = self._connection
+        if self._lasting:
+            self._end_lasting()
+        text = as_text(sql, connection)
+        params = list(params) if many and may_change(text) else params  # An iterator can be read only once.
+        own = set() if self._is_in_wrappers else self._find_names(text, params, many)
+        if self._is_in_block():
+            self._note(own, self._replaced)
+        if self._is_in_wrappers or db.has_other_wrappers(connection):
+            execute = db.add_innermost_wrapper(execute, partial(self._watch, own=own))
+        if self._is_in_wrappers:
+            return execute(sql, params, many, context)
+        self._is_in_wrappers = has_failed = True
+        try:
+            result = execute(sql, params, many, context)
+            has_failed = False
+            if self._added and not self._is_in_block() and getattr(context["cursor"].cursor, "name", None):
+                save_rows(context["cursor"])  # The server computes the rows of iterator() only when they are fetched.
+            return result
+        finally:
+            self._is_in_wrappers = False
+            self._sort_added(text)
+            if not text.startswith("SAVEPOINT "):  # It begins a block, whose rollback would bring the settings back.
+                self.end(has_failed=has_failed)
+
+    def note_set_config(self, params: Any) -> None:
+        """For ``callproc()``, which passes no execute wrapper."""
+        if self._is_in_block():
+            self._note(self._find_names("SELECT set_config(%s, %s, %s)", params, many=False), self._replaced)
+
+    def end(self, *, has_failed: bool = False) -> None:
+        """Give the settings their earlier values, unless a block or a statement is still open.
+
+        :param has_failed: the statement was undone together with its settings, which no wrapper has seen.
+        """
+        if self._replaced and not self._is_in_block() and not self._is_in_wrappers and self._can_send():
+            replaced, self._replaced = self._replaced, {}
+            if write_values(self._connection, replaced) or has_failed:
+                self._show_rollback()
+
+    def _is_in_block(self) -> bool:
+        return db.count_blocks(self._connection) > self._depth
+
+    def _can_send(self) -> bool:
+        return not db.cannot_commit(self._connection) and not is_busy(self._connection)
+
+    def _find_names(self, text: str, params: Any, many: bool) -> set[str]:
+        names: set[str] = set()
+        if not may_change(text):
+            return names
+        try:
+            for each in params if many else [params]:
+                names.update(find_changed(self._connection, text, each))
+        except TransactionManagementError:
+            if self._is_in_block():  # Elsewhere, a set_config() that cannot be read stays, as the view's own does.
+                raise
+        return names
+
+    def _note(self, names: set[str], earlier: Values) -> None:
+        if (new := names - earlier.keys()) and self._can_send():
+            earlier |= read_values(self._connection, new)
+
+    # What wrappers add.
+
+    def _watch(self, execute: Execute, sql: Any, params: Any, many: bool, context: Any, *, own: set[str]) -> Any:
+        text = as_text(sql, self._connection)
+        if may_change(text):
+            params = list(params) if many else params
+            self._note(self._find_names(text, params, many) - own, self._added)
+        return execute(sql, params, many, context)
+
+    def _sort_added(self, text: str) -> None:
+        """Decide when the settings end that wrappers have added to this statement."""
+        added, self._added = self._added, {}
+        if added.keys() - self._repeated and self._can_send():
+            self._repeated |= self._find_repeated(_SOME_WRITE if may_write(text) else _SOME_READ)
+            for name in added.keys() - self._repeated:
+                self._lasting.setdefault(name, added.pop(name))
+                self._wrappers_of_lasting = db.find_other_wrappers(self._connection)
+        self._replaced = added | self._replaced
+
+    def _find_repeated(self, statement: str) -> set[str]:
+        """Return the settings that the wrappers add to a statement after a rollback."""
+        repeated = self._show_rollback()
+        return repeated | self._send_through_wrappers(statement)
+
+    def _end_lasting(self) -> None:
+        wrappers = db.wrappers_of(self._connection)
+        if any(each not in wrappers for each in self._wrappers_of_lasting):
+            self._replaced, self._lasting = self._replaced | self._lasting, {}
+            self.end()
+
+    def _show_rollback(self) -> set[str]:
+        """Roll back to a savepoint that no wrapper has seen. That undoes only what they add, whose names it returns."""
+        if not db.has_other_wrappers(self._connection):
+            return set()
+        execute_unwrapped(self._connection, f"SAVEPOINT {_SAVEPOINT}")
+        names = self._send_through_wrappers(f"ROLLBACK TO SAVEPOINT {_SAVEPOINT}")
+        execute_unwrapped(self._connection, f"RELEASE SAVEPOINT {_SAVEPOINT}")
+        return names
+
+    def _send_through_wrappers(self, statement: str) -> set[str]:
+        """Return the names of the settings that the wrappers add."""
+        self._is_in_wrappers = True
+        try:
+            wrappers = [*db.find_other_wrappers(self._connection), partial(self._watch, own=set())]
+            db.execute_through(self._connection, wrappers, statement)
+            return set(self._added)
+        finally:
+            self._is_in_wrappers, self._added = False, {}

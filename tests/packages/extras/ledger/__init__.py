@@ -1,0 +1,1 @@
+"""A project whose rows django-rls-tenants guards and django-pghistory audits."""
