@@ -58,7 +58,8 @@ def give_up_waiting(request: HttpRequest) -> None:
 
 
 def watch_view(view: Callable[..., object]) -> Callable[..., object]:
-    return partial(_await if iscoroutinefunction(view) else _call, view)
+    call: Callable[..., object] = _await if iscoroutinefunction(view) else _call
+    return partial(call, view)
 
 
 def _call(

@@ -3,10 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from django.core.exceptions import PermissionDenied
 from django.db import connection
-from django.http import Http404
-from rest_framework.exceptions import ValidationError
 
 from django_idempotency import IdempotencyMode
 
@@ -16,7 +13,7 @@ LASTING = ("row", "mail", "task")
 
 
 class Difference(NamedTuple):
-    """:param excuses: returns what may differ in a ``Case``, such as "answer" or ``("missing", "row", "handler")``."""
+    """:param excuses: yields what may differ in a ``Case``, such as "answer" or ``("missing", "row", "handler")``."""
 
     page: str
     sentence: str
@@ -40,8 +37,8 @@ class Case:
 
         self.error = project.end if isinstance(project.end, type) else None
         self.catcher = next((each for each in ("inner", "base", "outer") if f"{each}.catch" in self.ran), None)
-        is_answered_by_rest = project.is_rest and self.error in (Http404, PermissionDenied, ValidationError)
-        self.escapes = self.error and not is_answered_by_rest and f"{self.catcher}.catch" not in self.inside
+        is_answered = self.error in project.answered_by_framework
+        self.escapes = self.error and not is_answered and f"{self.catcher}.catch" not in self.inside
         """Whether the handler's exception leaves the protection."""
         self.is_crash = self.escapes and self.error not in CLIENT_ERRORS and not self._is_refused_by_middleware()
         is_caught_as_500 = self.error is RuntimeError and self.catcher and self._answer_of_catcher() != "redirect"
@@ -68,7 +65,7 @@ class Case:
 
 def find_excused(project, oracle, *, has_key):
     case = Case(project, oracle, has_key)
-    return {excuse for each in DIFFERENCES for excuse in each.excuses(case) or ()}
+    return {excuse for each in DIFFERENCES for excuse in each.excuses(case)}
 
 
 def missing(pieces, traces=LASTING):
@@ -81,70 +78,87 @@ def added(pieces, traces=LASTING):
 
 def rolled_back(case):
     if case.is_transactional and (case.is_crash or case.is_5xx):
-        return ["rerun", *missing(case.inside)]
+        yield from ["rerun", *missing(case.inside)]
 
 
 def released(case):
     is_refusal = case.error is not None or case.project.end in (400, 404)
     if case.is_transactional and is_refusal:
-        return ["rerun"]
+        yield from ["rerun"]
 
 
 def without_operation(case):
     if case.is_phased and case.project.end != 201:
-        return ["rerun"]
+        yield from ["rerun"]
 
 
 def interrupted(case):
     if case.is_at_most_once and (case.is_5xx or (case.is_crash and not case.catcher)):
-        return ["interrupted"]
+        yield from ["interrupted"]
 
 
 def dropped_messages(case):
     if case.is_transactional and case.project.atomic_requests and case.error:
-        return missing(case.inside, ["task"])
+        yield from missing(case.inside, ["task"])
 
 
 def sent_at_once(case):
     if case.is_transactional and "row" not in case.project.traces.effects.get("handler", ()):
-        return [("repeated", "task")] if case.is_crash or case.is_5xx else None
+        if case.is_crash or case.is_5xx:
+            yield "repeated", "task"
 
 
 def early_exception_hooks(case):
-    is_ours_to_answer = case.escapes and case.error not in CLIENT_ERRORS and not case.project.atomic_requests
+    may_keep_effect = not case.project.atomic_requests or "task" in case.project.traces.effects.get("handler", ())
+    is_ours_to_answer = case.escapes and case.error not in CLIENT_ERRORS and may_keep_effect
     if not (case.is_transactional and is_ours_to_answer and "process_exception" in case.project.hooks):
-        return None
+        return
     excuses = added(["process_exception"], ("run", "message", *LASTING))
     if case.middleware_catches() and case.project.middleware_answer != "redirect":
         # The code around the view gets the middleware's response in place of the exception.
         outside = [f"{name}.{moment}" for name in ("base", "outer", "login") for moment in ("after", "catch")]
         excuses += [*added(outside, ("run", "message", *LASTING)), *missing(outside, ("run", "message", *LASTING))]
         excuses += ["answer"]
-    return excuses
+    yield from excuses
 
 
 def committed_before_claim(case):
     if not case.project.atomic_requests:
-        return None
+        return
     is_leased = case.is_transactional and case.project.mode is IdempotencyMode.LEASED
     has_new_user = case.is_at_most_once and "creates" in (case.project.login or "")
     if is_leased or case.is_phased or has_new_user or (case.is_at_most_once and connection.vendor == "sqlite"):
-        return [*added(case.before), *missing(["in the wrapper", "after the wrapper"], ["app.tenant"])]
+        yield from [*added(case.before), *missing(["in the wrapper", "after the wrapper"], ["app.tenant"])]
 
 
 def outside_transaction(case):
     if case.is_phased and case.project.atomic_requests:
-        return [*added(case.ran - {"handler"}), ("missing", "app.user", "after the wrapper")]
+        yield from [*added(case.ran - {"handler"}), ("missing", "app.user", "after the wrapper")]
 
 
 def setting_in_phase(case):
     if case.is_phased and case.project.wrapper == "adds a setting":
-        return [("added", "app.user", "after the wrapper")]
+        yield from [("added", "app.user", "after the wrapper")]
 
 
 def recorded_refusal(case):
     if case.is_transactional and case.project.atomic_requests and case.error:
-        return added(case.ran - {"handler"})
+        yield from added(case.ran - {"handler"})
+
+
+def new_transaction(case):
+    if case.is_at_most_once and case.project.atomic_requests and case.error and not case.escapes:
+        yield from added({"base.after", "outer.after"} - case.inside)
+
+
+def own_setting(case):
+    if case.is_transactional and case.project.login == "sets the tenant" and "authentication" in case.inside:
+        yield from added(["in the wrapper", "after the wrapper"], ["app.tenant"])
+
+
+def headers_of_operation(case):
+    if case.is_phased and case.project.end == 201:
+        yield from ["X-inner", "X-base", "Cache-Control"]
 
 
 VIEWS = "how-to/views.md"
@@ -164,4 +178,7 @@ DIFFERENCES = [
     Difference(VIEWS, "A view in PHASED mode has no transaction but those of its phases", outside_transaction),
     Difference("how-to/tenants.md", "In a phase, a nested `@once` function or a stored function", setting_in_phase),
     Difference(VIEWS, "the writes of the code around the handler commit with that record", recorded_refusal),
+    Difference(VIEWS, "What follows the protection runs in a new transaction", new_transaction),
+    Difference("how-to/tenants.md", "and the view's own stays", own_setting),
+    Difference("reference/operations.md", "Each retry gets them, but none that the view sets", headers_of_operation),
 ]

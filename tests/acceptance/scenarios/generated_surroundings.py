@@ -61,12 +61,15 @@ def finish(op):
 
 
 class Project:
+    ways = WAYS
+
     def __init__(self, seed, task):
         self.random, self.traces, self.choices = random.Random(seed), Traces(task), {}
-        self.kind = self.choose("kind", [*WAYS])
-        self.way = self.choose("way", WAYS[self.kind])
+        self.kind = self.choose("kind", [*self.ways])
+        self.way = self.choose("way", self.ways[self.kind])
         self.mode = self.choose("mode", MODES)
         self.is_async, self.is_rest = "async" in self.kind, self.kind in ("APIView", "ViewSet", "api_view")
+        self.answered_by_framework = (Http404, PermissionDenied, exceptions.ValidationError) if self.is_rest else ()
         self.atomic_requests = self.choose("ATOMIC_REQUESTS", [False, not self.is_async])
         self.server = self.choose("server", ["WSGI", "WSGI", "ASGI"])
         self.caller = self.choose("called", ["by its URL"] * 5 + ["by keyword", "by another view", "by a batch"])
@@ -114,7 +117,7 @@ class Project:
         self.django_decorator = self.choose("Django's decorator", [None, login_required, require_POST, never_cache])
         self.has_access_mixin = self.choose("LoginRequiredMixin", [False, True])
         # protect() refuses a view with an unknown decorator.
-        is_class, takes_decorators = self.kind not in ("function", "async function", "api_view"), self.way != "protect"
+        is_class, takes_decorators = "View" in self.kind, self.way != "protect"
         self.outer = self._choose_around("outer", takes_decorators)
         self.base = self._choose_around("base", is_class)
         self.inner = self._choose_around("inner", takes_decorators and "function" in self.kind)
@@ -127,7 +130,8 @@ class Project:
         """Take back the choices that make a project wrong, whatever this package does."""
         if self.is_rest and self.atomic_requests:  # The REST framework has marked the transaction for rollback.
             for piece in ("base.after", "outer.after"):
-                self.traces.effects[piece] = [each for each in self.traces.effects.get(piece, ()) if each != "row"]
+                if "row" in self.traces.effects.get(piece, ()):
+                    self.traces.effects[piece].remove("row")
         if self.mode is IdempotencyMode.PHASED:  # Only its operation may act, or report a success.
             for around in filter(None, [self.inner, None if self.is_base_outside else self.base]):
                 around.answer = "JSON"

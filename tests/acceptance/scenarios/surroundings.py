@@ -1,6 +1,7 @@
 """The pieces that projects put around a handler. Each leaves traces under its name, by which two runs are compared."""
 
 import json
+import threading
 from collections import Counter
 from contextlib import contextmanager
 from functools import partial, wraps
@@ -63,6 +64,8 @@ ANSWERS = {
 def error_view(traces, status, answer):
     def view(request, exception=None):
         traces.leave(f"handler{status}", request)
+        if threading.current_thread() is not threading.main_thread():  # Under ASGI, Django takes any thread for it.
+            connection.close()
         return ANSWERS[answer](request, status)
 
     return view
@@ -225,7 +228,7 @@ def adding_to_each_statement(value):
 
 
 class Remembering:
-    """An execute wrapper like that of a library for tenants. It sends a setting of the session when that has changed."""
+    """An execute wrapper like that of a library for tenants. It sends a setting of the session if that changes."""
 
     def __init__(self):
         self.wanted = self.sent = ""

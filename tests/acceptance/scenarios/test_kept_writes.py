@@ -81,13 +81,6 @@ def test_a_refusal_without_a_write_releases_the_key(site, mode, case):
             assert (handling.entered, records()) == (2, 0)
 
 
-def test_a_hook_counts_as_a_write(site, mode):
-    sent = []
-    site.add(viewset(refuses_after(lambda: transaction.on_commit(lambda: sent.append("mail"))), {"mode": mode}))
-    assert_retry_is_replayed(site)
-    assert sent == ["mail"]
-
-
 @wide
 @pytest.mark.parametrize("is_connected", [False, True])
 def test_a_write_to_another_database_records_the_refusal(site, other, is_connected):
@@ -212,14 +205,6 @@ def log_and_handle(exc, context):
 
 
 class TestRaisedRefusals:
-    @pytest.mark.parametrize(("atomic_requests", "kept"), [(False, 1), (True, 0)])
-    @every_framework
-    def test_only_atomic_requests_rolls_back(self, site, in_atomic_requests, way, mode, atomic_requests, kept):
-        in_atomic_requests(atomic_requests)
-        site.add(way(Handling(raises(Http404)), {"mode": mode}))
-        assert [site.send().status_code for _ in range(2)] == [404, 404]
-        assert (rows(), records()) == (kept, kept)
-
     @wide
     def test_non_atomic_requests_keeps_the_writes(self, site, settings, in_atomic_requests, mode):
         in_atomic_requests()

@@ -10,6 +10,7 @@ DATABASE_PATHS = (
     "tests/acceptance/scenarios/test_at_most_once_atomic_requests.py",
     "tests/acceptance/scenarios/test_atomic_requests.py",
     "tests/acceptance/scenarios/test_commits.py",
+    "tests/acceptance/scenarios/test_generated_surroundings.py",
     "tests/acceptance/scenarios/test_generated_views.py",
     "tests/acceptance/scenarios/test_kept_writes.py",
     "tests/acceptance/scenarios/test_like_autocommit.py",
