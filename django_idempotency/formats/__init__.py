@@ -19,7 +19,7 @@ Since format 9:
 - A sealed record counts its 422s in ``sweeps``, from -1 down to -10, where it is locked. Format 8 ignores that column
   of a sealed record, so its workers still replay it, and count nothing.
 
-Today's code writes format 10, which adds:
+Since format 10:
 
 - In AT_MOST_ONCE mode, a correction replaces its refusal before the view runs. Format 9 left the claim beside it.
 - A recorded 412 or 428 has the note ``:refused-if``. Format 9 ignores it, so no precondition corrects it there.
@@ -28,4 +28,8 @@ Today's code writes format 10, which adds:
 - The counts have rows that mark an endpoint with its project (``core/request_outcomes.py``). Format 9 lists them as 0.
 - A deferred job of RQ names its draft, a message of django-huey its queue, and a call of a Celery task that takes a
   lock may have ``packed_options``. Format 9 cannot read these, and leaves them unsent.
+
+Today's code writes format 11, which adds:
+
+- A response may have the note ``:outside``. Format 10 ignores it, so the code around the view can change the replay.
 """

@@ -6,7 +6,7 @@ Only at the end of the call is it known what the client gets, and so what must b
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from functools import partial
 from threading import get_ident
@@ -17,11 +17,12 @@ from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
 from ..awaiting import to_async
+from ..core.contexts import contextmanager
 from ..core.policy import SAFE_METHODS
 
 
 class Waiting(Protocol):
-    """A request whose handler has raised an exception, and whose claim has not ended."""
+    """A request whose handler has raised an exception, and whose record waits for the response."""
 
     def resume(self, outcome: HttpResponseBase | BaseException) -> HttpResponseBase:
         """End the claim by what has become of the exception. Return the response to send, or raise."""
@@ -35,9 +36,37 @@ class ViewCall:
 
     waiting: Waiting | None = None
 
+    replay: HttpResponseBase | None = None
+    """A recorded response that has passed the code around the view before. It is sent instead of what that returns."""
+
     def __init__(self, request: HttpRequest, thread: int | None) -> None:
         self.request: HttpRequest | None = request
         self.thread = thread
+
+    def keep(self, waiting: Waiting) -> None:
+        from ..storage.tenants import read_schemas
+
+        self.waiting, self._schemas = waiting, read_schemas()
+
+    def resume(self, outcome: HttpResponseBase | BaseException) -> HttpResponseBase:
+        with self._take_waiting() as waiting:
+            return waiting.resume(outcome)
+
+    def give_up(self) -> None:
+        with self._take_waiting() as waiting:
+            waiting.give_up()
+
+    @contextmanager
+    def _take_waiting(self) -> Iterator[Waiting]:
+        """The code around the view may have left the tenant's schema, which has the record."""
+        from ..storage.tenants import in_schemas
+
+        assert self.waiting  # noqa: S101
+        try:
+            with in_schemas(self._schemas):
+                yield self.waiting
+        finally:
+            self.waiting = None
 
 
 _current: ContextVar[ViewCall | None] = ContextVar("django_idempotency_view_call", default=None)
@@ -53,8 +82,7 @@ def give_up_waiting(request: HttpRequest) -> None:
     """Call this before a protected view, because the code that has caught the exception may try again."""
     call = find_view_call(request)
     if call and call.waiting:
-        waiting, call.waiting = call.waiting, None
-        waiting.give_up()
+        call.give_up()
 
 
 def watch_view(view: Callable[..., object]) -> Callable[..., object]:
@@ -74,11 +102,11 @@ def _call(
     except BaseException as error:
         if call.waiting is None:
             raise
-        return call.waiting.resume(error)
+        return call.resume(error)
     finally:
         call.request = None
         _current.reset(token)
-    return call.waiting.resume(response) if call.waiting else response
+    return call.resume(response) if call.waiting else call.replay or response
 
 
 async def _await(
@@ -93,8 +121,8 @@ async def _await(
     except BaseException as error:
         if call.waiting is None:
             raise
-        return await to_async(call.waiting.resume)(error)
+        return await to_async(call.resume)(error)
     finally:
         call.request = None  # A task that outlives the view has a copy of the context.
         _current.reset(token)
-    return await to_async(call.waiting.resume)(response) if call.waiting else response
+    return await to_async(call.resume)(response) if call.waiting else call.replay or response

@@ -41,6 +41,11 @@ class Case:
         self.escapes = self.error and not is_answered and f"{self.catcher}.catch" not in self.inside
         """Whether the handler's exception leaves the protection."""
         self.is_crash = self.escapes and self.error not in CLIENT_ERRORS and not self._is_refused_by_middleware()
+        # The REST framework has seen the exception that a base class behind the mixin catches.
+        is_unknown = self.error not in (None, *CLIENT_ERRORS, *project.answered_by_framework)
+        self.is_caught_crash = (
+            project.is_rest and is_unknown and self.catcher and self._answer_of_catcher() == "redirect"
+        )
         is_caught_as_500 = self.error is RuntimeError and self.catcher and self._answer_of_catcher() != "redirect"
         self.is_5xx = project.end == 500 or is_caught_as_500
 
@@ -77,7 +82,7 @@ def added(pieces, traces=LASTING):
 
 
 def rolled_back(case):
-    if case.is_transactional and (case.is_crash or case.is_5xx):
+    if case.is_transactional and (case.is_crash or case.is_caught_crash or case.is_5xx):
         yield from ["rerun", *missing(case.inside)]
 
 
@@ -108,18 +113,14 @@ def sent_at_once(case):
             yield "repeated", "task"
 
 
-def early_exception_hooks(case):
-    may_keep_effect = not case.project.atomic_requests or "task" in case.project.traces.effects.get("handler", ())
-    is_ours_to_answer = case.escapes and case.error not in CLIENT_ERRORS and may_keep_effect
-    if not (case.is_transactional and is_ours_to_answer and "process_exception" in case.project.hooks):
-        return
-    excuses = added(["process_exception"], ("run", "message", *LASTING))
-    if case.middleware_catches() and case.project.middleware_answer != "redirect":
-        # The code around the view gets the middleware's response in place of the exception.
-        outside = [f"{name}.{moment}" for name in ("base", "outer", "login") for moment in ("after", "catch")]
-        excuses += [*added(outside, ("run", "message", *LASTING)), *missing(outside, ("run", "message", *LASTING))]
-        excuses += ["answer"]
-    yield from excuses
+def early_error_views(case):
+    if case.is_transactional and case.escapes and case.catcher:
+        yield from added(["process_exception", "handler400", "handler403", "handler404"], ("run", "message", *LASTING))
+
+
+def repeated_exception_hooks(case):
+    if case.is_transactional and case.is_crash:
+        yield from added(["process_exception"], ("run", "message", "task"))
 
 
 def committed_before_claim(case):
@@ -133,6 +134,7 @@ def committed_before_claim(case):
 
 def outside_transaction(case):
     if case.is_phased and case.project.atomic_requests:
+        yield from missing(["inner.unlock", "base.unlock"], ["uncommitted"])
         yield from [*added(case.ran - {"handler"}), ("missing", "app.user", "after the wrapper")]
 
 
@@ -149,6 +151,13 @@ def recorded_refusal(case):
 def new_transaction(case):
     if case.is_at_most_once and case.project.atomic_requests and case.error and not case.escapes:
         yield from added({"base.after", "outer.after"} - case.inside)
+
+
+def lock_before_commit(case):
+    if case.is_transactional:
+        inside = ["inner"] if case.project.is_base_outside else ["inner", "base"]
+        inside += ["base", "outer", "login"] if case.project.caller == "by a batch" else []
+        yield from added([f"{name}.unlock" for name in inside], ["uncommitted"])
 
 
 def own_setting(case):
@@ -173,12 +182,18 @@ DIFFERENCES = [
     Difference(VIEWS, "ends in a 5xx, a 408 or an exception, or its worker dies", interrupted),
     Difference("how-to/tasks.md", "A rollback drops the message", dropped_messages),
     Difference("how-to/tasks.md", "**A message goes out at once** before the view's first write", sent_at_once),
-    Difference("explanation/limits.md", "a middleware's `process_exception` gets it first", early_exception_hooks),
+    Difference("explanation/limits.md", "`handler404` and its like get the exception first", early_error_views),
+    Difference("explanation/limits.md", "After a crash, `process_exception` runs again", repeated_exception_hooks),
     Difference(VIEWS, "the claim commits what was done before the handler", committed_before_claim),
     Difference(VIEWS, "A view in PHASED mode has no transaction but those of its phases", outside_transaction),
     Difference("how-to/tenants.md", "In a phase, a nested `@once` function or a stored function", setting_in_phase),
     Difference(VIEWS, "the writes of the code around the handler commit with that record", recorded_refusal),
     Difference(VIEWS, "What follows the protection runs in a new transaction", new_transaction),
     Difference("how-to/tenants.md", "and the view's own stays", own_setting),
+    Difference(
+        "explanation/limits.md",
+        "as in Redis, ends before the commit",
+        lock_before_commit,
+    ),
     Difference("reference/operations.md", "Each retry gets them, but none that the view sets", headers_of_operation),
 ]

@@ -129,12 +129,19 @@ class Around:
         statuses = {Http404: 404, PermissionDenied: 403, BadRequest: 400, Refused: 400}
         return ANSWERS[self.answer](request, statuses.get(type(error), 500))
 
+    def unlock(self):
+        """The next holder of a lock outside the database would miss the writes of an open transaction."""
+        if connection.in_atomic_block:
+            self.traces.counted["uncommitted", f"{self.name}.unlock"] += 1
+
     def call(self, view, request, /, *args, **kwargs):
         self.before(request)
         try:
             response = view(request, *args, **kwargs)
         except self.caught as error:
             return self.catch(request, error)
+        finally:
+            self.unlock()
         return self.after(request, response)
 
     async def acall(self, view, request, /, *args, **kwargs):
@@ -143,6 +150,8 @@ class Around:
             response = await view(request, *args, **kwargs)
         except self.caught as error:
             return await sync_to_async(self.catch)(request, error)
+        finally:
+            await sync_to_async(self.unlock)()
         return await sync_to_async(self.after)(request, response)
 
     def decorate(self, view):

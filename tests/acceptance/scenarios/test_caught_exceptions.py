@@ -1,5 +1,6 @@
 """Code around a view gets its exception while the claim is open. The generated surroundings play the usual cases."""
 
+import json
 from functools import wraps
 
 import pytest
@@ -46,6 +47,25 @@ def test_a_caught_400_is_replayed_and_may_be_corrected(site):
     assert (site.send(body={"amount": 2}).status_code, handler.entered) == (201, 2)
 
 
+@pytest.mark.parametrize("atomic_requests", [False, True])
+@pytest.mark.parametrize("chosen", ["atomic", "leased", "at_most_once"])
+def test_a_replay_does_not_get_a_second_envelope(site, in_atomic_requests, chosen, atomic_requests):
+    in_atomic_requests(atomic_requests)
+    handler = Handling(write_and_raise(Http404), answers())
+    view = catching(function(handler, {"mode": chosen}), lambda *_: JsonResponse({"found": False}, status=404))
+
+    @wraps(view)
+    def in_envelope(request):
+        response = view(request)
+        return JsonResponse({"data": json.loads(response.content)}, status=response.status_code)
+
+    site.add(in_envelope)
+    first = site.send()
+    assert (first.json(), rows()) == ({"data": {"found": False}}, 1)
+    assert_replays(site.send(), first)
+    assert site.send(body={"amount": 2}).status_code == 201
+
+
 def test_a_report_of_a_caught_crash_outlasts_the_rollback(site, mode):
     def report(request, error):
         effect("report")
@@ -55,7 +75,8 @@ def test_a_report_of_a_caught_crash_outlasts_the_rollback(site, mode):
     assert (site.send().status_code, rows(), records()) == (400, 1, 0)
 
 
-def test_a_second_try_in_the_same_request_begins_with_a_clean_transaction(site, mode):
+def test_a_second_try_in_the_same_request_begins_with_a_clean_transaction(site, mode, in_atomic_requests):
+    in_atomic_requests()
     view = function(Handling(write_and_raise(Http404), answers()), {"mode": mode})
     site.add(catching(view, lambda request, _: view(request)))
     first = site.send()
@@ -71,7 +92,8 @@ def test_a_second_try_in_the_same_request_does_not_run_at_most_once(site):
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="this is about PostgreSQL")
-def test_a_tenant_that_the_caller_resets_stays_reset_after_a_rollback(site, mode):
+def test_a_tenant_that_the_caller_resets_stays_reset_after_a_rollback(site, mode, in_atomic_requests):
+    in_atomic_requests()
     view = function(write_and_raise(Http404), {"mode": mode})
 
     @wraps(view)

@@ -24,6 +24,12 @@ class NinjaProject(Project):
         super().__init__(seed, task)
         self.answered_by_framework = (Http404,)
 
+    def handle(self, request):
+        response = super().handle(request)
+        if response.status_code == 201:
+            response["Content-Type"] = "application/json; charset=utf-8"
+        return response
+
     def _build_django_view(self):
         def things(request):
             return self.handle(request)

@@ -1,0 +1,55 @@
+"""Record the response that the code around a view has made of a refusal, after the view's writes have committed.
+
+Those writes cannot wait for that code, which may hold a lock or choose a tenant. So they commit with the response that
+Django would make, and the exception goes on. A duplicate that comes in between gets that response.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from typing import NamedTuple
+
+from django.db import Error as DatabaseFailure
+from django.http import HttpRequest
+from django.http.response import HttpResponseBase
+
+from ..claims.claim import Claim
+from ..core.headers import CORRECTABLE, REFUSED_BEFORE, REFUSED_IF
+from ..core.states import RecordedResponse
+from ..storage.replacing import replace_response
+from ..transactions.errors import error_class
+from .plan import Plan
+from .recording import render_and_classify
+
+logger = logging.getLogger("django_idempotency")
+
+
+class Amendment(NamedTuple):
+    plan: Plan
+    claim: Claim
+    request: HttpRequest
+    error: Exception
+
+    def resume(self, outcome: HttpResponseBase | BaseException) -> HttpResponseBase:
+        if isinstance(outcome, BaseException):
+            raise outcome
+        response, result = render_and_classify(
+            self.plan, self.claim, self.request, outcome, self.error, is_outside=True
+        )
+        if response.status_code < 500 and not response.streaming:
+            try:
+                self._amend(result.record())
+            except DatabaseFailure as error:
+                logger.error("%s keeps Django's error page: %s.", self.claim.row.id, error_class(error))  # noqa: TRY400
+        return response
+
+    def _amend(self, response: RecordedResponse) -> None:
+        store, row = self.claim.store, self.claim.row
+        record = store.find(row.id)
+        if record and record.response and record.owner_token == row.owner_token:
+            notes = [each for each in record.response.headers if each[0] in (CORRECTABLE, REFUSED_BEFORE, REFUSED_IF)]
+            replace_response(store, record, replace(response, headers=(*response.headers, *notes)))
+
+    def give_up(self) -> None:
+        """The claim has ended already."""
