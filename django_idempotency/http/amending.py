@@ -4,8 +4,6 @@ Those writes cannot wait for that code, which may hold a lock or choose a tenant
 Django would make, and the exception goes on. A duplicate that comes in between gets that response.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from typing import NamedTuple

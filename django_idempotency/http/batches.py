@@ -3,8 +3,6 @@
 An item is covered only if the batch's key keeps the promise of the item's own mode.
 """
 
-from __future__ import annotations
-
 import sys
 
 from django.db import connections

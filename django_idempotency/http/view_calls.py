@@ -4,21 +4,20 @@ An exception of the handler may be caught outside the protection, as by a ``disp
 Only at the end of the call is it known what the client gets, and so what must be recorded with the handler's writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from functools import partial
+from inspect import iscoroutinefunction
 from threading import get_ident
 from typing import Protocol
 
-from asgiref.sync import iscoroutinefunction
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
 from ..awaiting import to_async
 from ..core.contexts import contextmanager
 from ..core.policy import SAFE_METHODS
+lazy from ..storage.tenants import in_schemas, read_schemas
 
 
 class Waiting(Protocol):
@@ -44,8 +43,6 @@ class ViewCall:
         self.thread = thread
 
     def keep(self, waiting: Waiting) -> None:
-        from ..storage.tenants import read_schemas
-
         self.waiting, self._schemas = waiting, read_schemas()
 
     def resume(self, outcome: HttpResponseBase | BaseException) -> HttpResponseBase:
@@ -59,8 +56,6 @@ class ViewCall:
     @contextmanager
     def _take_waiting(self) -> Iterator[Waiting]:
         """The code around the view may have left the tenant's schema, which has the record."""
-        from ..storage.tenants import in_schemas
-
         assert self.waiting  # noqa: S101
         try:
             with in_schemas(self._schemas):

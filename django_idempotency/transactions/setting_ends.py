@@ -8,8 +8,6 @@ which they must expect that. One that does not set its value again even then cou
 setting therefore lasts until a wrapper leaves the connection, or until the write or block that has brought it fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

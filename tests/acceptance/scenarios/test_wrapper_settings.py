@@ -1,7 +1,5 @@
 """Under an execute wrapper that adds a setting, each statement sees the settings that it sees without a key."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 
 import pytest
