@@ -12,7 +12,7 @@ from django.db import Error as DatabaseFailure
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
-from ..claims.claim import Claim
+from ..claims.base import Claim
 from ..core.headers import CORRECTABLE, REFUSED_BEFORE, REFUSED_IF
 from ..core.states import RecordedResponse
 from ..storage.replacing import replace_response

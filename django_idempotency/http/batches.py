@@ -7,7 +7,7 @@ import sys
 
 from django.db import connections
 
-from ..claims.claim import find_current_claim
+from ..claims.base import find_current_claim
 from ..core.scope import is_of_function
 from ..core.states import IdempotencyMode
 from ..transactions.on_commit import is_in_hook

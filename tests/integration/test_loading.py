@@ -40,7 +40,7 @@ def test_a_plain_request_and_its_retry_import_nothing_that_only_special_cases_ne
     run(ROOT, database, "migrate")
     modules = run(ROOT, database, "2")["modules"]
     assert f"{PACKAGE}.claims.atomic" in modules
-    ours = ("claims.leased", "drf.compact", "http.special_cases.sessions", "transactions.statement_logs")
+    ours = ("claims.leased", "drf.compact", "http.sessions.keeping", "transactions.statement_logs")
     assert not {"http_sf", "rest_framework.versioning", *(f"{PACKAGE}.{name}" for name in ours)}.intersection(modules)
 
 

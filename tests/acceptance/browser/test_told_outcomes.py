@@ -9,7 +9,7 @@ from django.contrib.auth.models import Permission, User
 from django.test import Client
 
 from django_idempotency import IdempotencyError
-from django_idempotency.core.keys import record_id
+from django_idempotency.core.keys_and_ids import record_id
 from django_idempotency.storage.contents import write_request_line
 from example_project.payments import operations, refunds
 from example_project.payments.models import Order, Payment

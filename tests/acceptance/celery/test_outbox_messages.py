@@ -19,7 +19,8 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import celery_messages, dispatching, sending, stage
+from django_idempotency.outbox import dispatching, sending_staged, stage
+from django_idempotency.outbox.queues import celery_messages
 from tests.support.processes.broker_proxy import BrokerProxy
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -71,7 +72,7 @@ def leave(*call):
 
 def sweep():
     StagedTask.objects.update(due_at=timezone.now() - timedelta(hours=1))
-    return sending.send_due("default")
+    return sending_staged.send_due("default")
 
 
 def receive(task):

@@ -27,7 +27,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
 from django_idempotency.outbox import dispatching, stage
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.outbox.staged_tasks import measure_backlog
 from django_idempotency.recovery.sweeping import Sweep
 from django_idempotency.tasks import IdempotentTask

@@ -47,7 +47,7 @@ def declare():
     from django_idempotency.http import idempotent_view
     from django_idempotency.operations import operation
     from django_idempotency.outbox import stage
-    from django_idempotency.outbox.sending import send_due
+    from django_idempotency.outbox.sending_staged import send_due
     from django_idempotency.recovery.sweeping import sweep
 
     app = Celery(task_always_eager=True, broker="memory://", fixups=[])

@@ -15,7 +15,7 @@ from django.test import Client
 from django.urls import path
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.claims import claiming
+from django_idempotency.claims import claim_or_replay
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
 
@@ -65,7 +65,7 @@ def first_click(committed, settings, monkeypatch, request):
 
 @pytest.mark.parametrize(("status", "content"), [(302, b"first"), (400, b"second")])
 def test_a_second_click_gets_the_first_response_or_runs_if_that_releases_the_key(first_click, status, content):
-    with first_click(status) as finish, patch.object(claiming, "sleep", finish):
+    with first_click(status) as finish, patch.object(claim_or_replay, "sleep", finish):
         assert click().content == content
 
 
@@ -81,12 +81,12 @@ def test_a_second_click_gets_the_first_response_or_runs_if_that_releases_the_key
 )
 def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, policy, seconds):
     pauses = []
-    with first_click(**policy), patch.object(claiming, "sleep", pauses.append):
+    with first_click(**policy), patch.object(claim_or_replay, "sleep", pauses.append):
         assert click().status_code == 409
     assert sum(pauses) == pytest.approx(seconds)
 
 
 def test_a_second_click_with_other_fields_is_refused_without_waiting(first_click):
-    with first_click(), patch.object(claiming, "sleep") as sleep:
+    with first_click(), patch.object(claim_or_replay, "sleep") as sleep:
         assert click(amount=2).status_code == 422
     sleep.assert_not_called()

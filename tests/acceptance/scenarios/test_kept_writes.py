@@ -16,7 +16,7 @@ from rest_framework.response import Response
 from rest_framework.views import APIView, exception_handler
 
 from django_idempotency import Decision, IdempotencyPolicy, OutcomeRules
-from django_idempotency.claims.claim import find_current_claim
+from django_idempotency.claims.base import find_current_claim
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view

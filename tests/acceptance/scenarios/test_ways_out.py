@@ -11,8 +11,7 @@ from rest_framework.decorators import api_view
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.drf import idempotent
-from django_idempotency.http import idempotent_view
-from django_idempotency.http.special_cases import streams
+from django_idempotency.http import idempotent_view, streamed_responses
 
 from .site import effect, rows
 
@@ -130,7 +129,7 @@ def test_an_event_stream_is_held_back_and_the_log_says_so_once(site, serve, capl
 @pytest.mark.parametrize(("seconds", "warnings"), [(0, 0), (3, 1)])
 def test_another_stream_is_warned_of_only_if_it_is_slow(site, serve, caplog, monkeypatch, seconds, warnings):
     clock = count(step=seconds)
-    monkeypatch.setattr(streams, "monotonic", lambda: next(clock))
+    monkeypatch.setattr(streamed_responses, "monotonic", lambda: next(clock))
     serve(stream_words([], "application/x-ndjson"))
     site.send()
     assert len(find_advice(caplog)) == warnings

@@ -6,7 +6,7 @@ from html import unescape
 
 from django.utils import timezone
 
-from django_idempotency.core.keys import record_id
+from django_idempotency.core.keys_and_ids import record_id
 from tests.support.databases.records import claim
 
 LIST = "/admin/django_idempotency/idempotencykey/"

@@ -12,9 +12,9 @@ from django.db.models.expressions import RawSQL
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
+from django_idempotency.investigation import finding, repeats
+from django_idempotency.investigation.deadlines import read_in_time
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.recovery.support import finding, repeats
-from django_idempotency.recovery.support.deadlines import read_in_time
 from tests.support.databases.records import claim, stale
 
 from .search_helpers import KEY, LIST, answered, find, page_of, text

@@ -49,10 +49,10 @@ def test_reverse_finds_the_pages_of_each_site_and_imports_none(project):
             expected[f"{site}:django_idempotency_idempotencykey_{name}"] = f"/{site}/{KEYS}/{page}"
     found = project.run("find_addresses", *expected)
     assert found["addresses"] == list(expected.values())
-    later = ("admin.dashboard", "admin.finding_pages", "recovery.support.finding", "checks", "operations", "outbox")
+    later = ("admin.dashboard", "admin.finding_pages", "investigation.finding", "checks", "operations", "outbox")
     assert [name for name in later if f"django_idempotency.{name}" in found["modules"]] == []
     of_recovery = [name for name in found["modules"] if name.startswith("django_idempotency.recovery.")]
-    assert [name for name in of_recovery if not name.startswith("django_idempotency.recovery.support")] == []
+    assert of_recovery == []
 
 
 def test_each_decision_has_a_url():

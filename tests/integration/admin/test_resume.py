@@ -9,7 +9,7 @@ from django.contrib.admin.models import LogEntry
 from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 
-from django_idempotency.admin import keys as key_admin, resume_pages
+from django_idempotency.admin import key_admin, resume_pages
 from django_idempotency.core.causes import Cause
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import resuming

@@ -23,7 +23,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import operation
 from django_idempotency.outbox import stage
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.routers import KeyRouter
 from tests.support.databases.laboratory import laboratory_in

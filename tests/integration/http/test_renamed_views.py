@@ -24,8 +24,7 @@ from rest_framework.views import APIView
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
 from django_idempotency.drf import IdempotencyMixin
-from django_idempotency.http import idempotent_view
-from django_idempotency.http.special_cases import renamed_views
+from django_idempotency.http import idempotent_view, renamed_views
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import history
 from django_idempotency.operations import operation
@@ -275,7 +274,7 @@ settings.configure(
 django.setup()
 from django import core, http, test, urls
 from django_idempotency.http import idempotent_view
-from django_idempotency.http.special_cases import renamed_views
+from django_idempotency.http import renamed_views
 renamed_views.SECONDS_BETWEEN_LOOKS = 0
 core.management.call_command("migrate", verbosity=0)
 urlpatterns = [urls.path("", idempotent_view(scope=lambda request: "ann")(lambda request: http.HttpResponse()))]

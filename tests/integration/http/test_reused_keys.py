@@ -11,7 +11,7 @@ from django.test import Client
 from django.urls import path
 
 from django_idempotency import IdempotencyMode, KeyReused
-from django_idempotency.claims import claiming
+from django_idempotency.claims import claim_or_replay
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
@@ -62,8 +62,8 @@ def test_guesses_that_have_all_read_the_record_share_the_last_422s(mode, monkeyp
     send(RIGHT, mode)
     for pin in range(8):
         send(pin, mode)
-    together, check = Barrier(5, timeout=20), claiming.check_same_request
-    monkeypatch.setattr(claiming, "check_same_request", lambda *args: (together.wait(), check(*args)))
+    together, check = Barrier(5, timeout=20), claim_or_replay.check_same_request
+    monkeypatch.setattr(claim_or_replay, "check_same_request", lambda *args: (together.wait(), check(*args)))
 
     def guess(pin):
         try:

@@ -9,13 +9,13 @@ from django.utils import timezone
 
 from django_idempotency.claims.slots import take_slot
 from django_idempotency.core.causes import Cause, Reason
+from django_idempotency.investigation import finding
 from django_idempotency.models import IdempotencyKey, OldestInFlight
 from django_idempotency.monitoring import history, prometheus
 from django_idempotency.monitoring.incident import group_unfinished
 from django_idempotency.monitoring.trend import Trend, find_trend
 from django_idempotency.operations import NotExecuted
 from django_idempotency.operations.derivation import derive_key
-from django_idempotency.recovery.support import finding
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.signals import RequestOutcome
 from django_idempotency.storage.base import NEVER

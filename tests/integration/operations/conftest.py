@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_idempotency.claims.claim import current_claim
+from django_idempotency.claims.base import current_claim
 
 
 @pytest.fixture

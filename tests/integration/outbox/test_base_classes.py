@@ -13,9 +13,9 @@ from django.db import connection, transaction
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import celery_brokers, dispatching, sending, stage, staged_tasks
+from django_idempotency.outbox import dispatching, sending_staged, stage, staged_tasks
 from django_idempotency.outbox.errors import BrokerUnreachable
-from django_idempotency.outbox.queues import celery as celery_queue
+from django_idempotency.outbox.queues import celery as celery_queue, celery_brokers
 from django_idempotency.tasks import IdempotentTask
 from tests.support.payments.card_payments import let_time_pass
 
@@ -90,7 +90,7 @@ def stage_without_hook(*call):
 def sweep():
     user.set(None)
     let_time_pass()
-    return sending.send_due("default")
+    return sending_staged.send_due("default")
 
 
 @pytest.mark.parametrize("task", [locking, without_options, idempotent_locking])

@@ -21,8 +21,8 @@ from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import dispatching
 from django_idempotency.outbox.dispatching import Dispatcher
-from django_idempotency.outbox.sending import send_due
 from django_idempotency.outbox.sending_deferred import send_once
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.outbox.stored_messages import read_message
 from tests.support.payments.card_payments import let_time_pass
 from tests.support.timing.waiting import eventually

@@ -17,12 +17,12 @@ from django.utils import timezone
 
 from django_idempotency import failpoints
 from django_idempotency.admin import outbox_pages
-from django_idempotency.admin.keys import IdempotencyKeyAdmin
+from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.outbox import staged_tasks
 from django_idempotency.outbox.queues.base import DEFERRED, TAKEN
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery import task_decisions
 from django_idempotency.storage.base import NEVER
 from tests.integration.admin.action_helpers import staff, told

@@ -12,11 +12,12 @@ from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import Unroutable, celery_brokers, sending, stage, staged_tasks
+from django_idempotency.outbox import Unroutable, sending_staged, stage, staged_tasks
 from django_idempotency.outbox.commit_hooks import TaskHook, find_dispatcher
 from django_idempotency.outbox.dispatching import Dispatcher
 from django_idempotency.outbox.errors import BrokerUnreachable
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.queues import celery_brokers
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.tasks import IdempotentTask
 from tests.support.databases.wire import Wire
 from tests.support.payments.card_payments import let_time_pass
@@ -256,9 +257,9 @@ def test_a_deferred_task_that_a_sweeper_takes_meanwhile_is_not_sent_with_the_oth
 def test_the_row_of_a_staged_plain_task_is_gone_before_the_next_task_is_sent(shop, monkeypatch):
     """A sweeper would repeat each row that a crash leaves."""
     rows = []
-    send_within = sending.send_within
+    send_within = sending_staged.send_within
     monkeypatch.setattr(
-        sending, "send_within", lambda *args: (rows.append(StagedTask.objects.count()), send_within(*args))[1]
+        sending_staged, "send_within", lambda *args: (rows.append(StagedTask.objects.count()), send_within(*args))[1]
     )
     post(shop, stage_plain, range(3))
     assert rows == [3, 2, 1]

@@ -24,7 +24,7 @@ from django_idempotency.models import StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.operations import operation
 from django_idempotency.outbox import stage, staged_tasks
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.tasks import IdempotentTask
 from tests.support.payments.card_payments import let_time_pass
 

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from django_idempotency.claims import claiming
+from django_idempotency.claims import claim_or_replay
 
 
 @pytest.fixture
@@ -13,8 +13,8 @@ def project(shop, settings, monkeypatch):
     from tests.support.payments.bank import Bank
 
     # A second click on a form waits for five seconds, also for a worker that is dead.
-    monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)
-    monkeypatch.setattr(claiming, "sleep", lambda seconds: time.sleep(0.03))
+    monkeypatch.setattr(claim_or_replay, "_POLL_INTERVAL", 1)
+    monkeypatch.setattr(claim_or_replay, "sleep", lambda seconds: time.sleep(0.03))
     with Bank() as processor:
         yield Project(settings, monkeypatch, processor, shop.stripe)
 

@@ -10,7 +10,7 @@ from django.db.backends.signals import connection_created
 from django.utils import timezone
 
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import sending_staged, stage
 from django_idempotency.outbox.queues import django_tasks
 from tests.support.payments.card_payments import let_time_pass
 
@@ -61,7 +61,7 @@ def test_20_staged_tasks_equal_an_enqueued_one_and_open_no_connection(queued, op
         transaction.on_commit(partial(task.enqueue, order=1))
     if by_sweep:
         let_time_pass()
-        assert sending.send_due("default") == {"tasks_sent": 20}
+        assert sending_staged.send_due("default") == {"tasks_sent": 20}
     rows = list(queued.values("task_path", "args_kwargs", "priority", "queue_name", "run_after", "backend_name"))
     assert rows == [rows[0]] * 21
     assert (opened, StagedTask.objects.count()) == ([], 0)

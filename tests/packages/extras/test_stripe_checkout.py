@@ -11,7 +11,7 @@ import pytest
 from django.contrib.auth.models import User
 from django.db import connection, connections
 
-from django_idempotency.claims import claiming
+from django_idempotency.claims import claim_or_replay
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing.operations import recover_operations
 from example_project.bookshop.models import PRICES, Order, Payment, Shipment
@@ -64,7 +64,7 @@ def test_a_double_click_gets_the_redirect_to_the_same_session(shop, monkeypatch)
         first.result()
 
     shop.stripe.before_answer = answer_after_second_click
-    monkeypatch.setattr(claiming, "sleep", let_first_click_finish)
+    monkeypatch.setattr(claim_or_replay, "sleep", let_first_click_finish)
     with ThreadPoolExecutor() as pool:
         first = pool.submit(run_and_disconnect, shop.start)
         assert is_calling.wait(30)

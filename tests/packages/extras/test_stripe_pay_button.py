@@ -14,7 +14,7 @@ from django.utils import timezone
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
-from django_idempotency.testing.sending import send_in_threads
+from django_idempotency.testing.repeated_request import send_in_threads
 from example_project.storefront.models import Order, Payment, Refund
 
 from .paying.storefront import load

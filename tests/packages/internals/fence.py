@@ -20,10 +20,12 @@ DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict",
 """Of Django's models, of named tuples, and of os."""
 
 EXEMPT = {
-    # Nothing public says whether a FieldFile is saved.
+    # Their whole subject is the stream of Django's request.
+    "http/bodies/lengths.py": {"_body", "_pos", "_stream"},
+    "http/bodies/streams.py": {"_body", "_file", "_read_started", "_stream"},
+    # Nothing public says whether a FieldFile is saved, and core/ may not import internals/.
     "core/values/codec.py": {"_committed"},
 }
-"""core/ may not import internals/."""
 
 _LISTS = {
     "is an undocumented name of Django": """

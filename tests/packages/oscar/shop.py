@@ -36,7 +36,7 @@ from oscar.apps.partner.models import Partner
 from oscar.apps.payment.models import SourceType
 
 from django_idempotency.models import IdempotencyKey, StagedTask
-from django_idempotency.testing.sending import send_in_workers
+from django_idempotency.testing.repeated_request import send_in_workers
 from example_project.oscar_checkout.account import intents
 from tests.support.repository.recipes import find_recipe
 

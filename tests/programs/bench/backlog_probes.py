@@ -12,7 +12,7 @@ from django.db.models import F
 from django.utils.timezone import now
 
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.keys import record_id
+from django_idempotency.core.keys_and_ids import record_id
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation

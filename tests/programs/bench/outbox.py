@@ -49,7 +49,7 @@ def fill(task, number):
 
 
 def measure(broker, number):
-    from django_idempotency.outbox.sending import send_due
+    from django_idempotency.outbox.sending_staged import send_due
 
     app = Celery(broker=broker.url, fixups=[])
     options = broker.options | {"confirm_publish": True}

@@ -3,7 +3,7 @@
 from django.contrib.auth.models import User
 from django.test import TestCase
 
-from django_idempotency.testing.sending import client_of
+from django_idempotency.testing.repeated_request import client_of
 
 
 class Rehearsed(TestCase):

@@ -10,7 +10,7 @@ from django.urls import include
 
 from django_idempotency import IdempotencyError
 from django_idempotency.models import IdempotencyKey, StagedTask
-from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_staged import send_due
 from example_project.payouts import jobs, operations
 from example_project.payouts.models import Attempt, Payee, Payment, Payout
 

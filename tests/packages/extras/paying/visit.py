@@ -14,7 +14,7 @@ from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.storage import store_for
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.testing.operations import let_time_pass
-from django_idempotency.testing.sending import send_in_workers
+from django_idempotency.testing.repeated_request import send_in_workers
 
 from .back_office import BackOffice
 from .races import meet_before_writing

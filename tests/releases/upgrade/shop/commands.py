@@ -213,7 +213,7 @@ def age_claims(minutes=5):
 
 def request_line_of(key):
     """Only for today's code."""
-    display = import_module("django_idempotency.recovery.support.display")
+    display = import_module("django_idempotency.investigation.display")
     return display.find_request_line(IdempotencyKey.objects.get(key=key))
 
 

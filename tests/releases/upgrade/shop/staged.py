@@ -2,6 +2,8 @@
 
 from datetime import timedelta
 from decimal import Decimal
+from importlib import import_module
+from importlib.util import find_spec
 
 from celery import Celery
 from django.db import connection, transaction
@@ -11,7 +13,6 @@ from django_idempotency import failpoints
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import stage
-from django_idempotency.outbox.sending import send_due
 
 from .effects import note
 
@@ -43,7 +44,8 @@ def hold(text, dies_at):
 def sweep_and_receive():
     ids = {str(row.pk) for row in StagedTask.objects.all()}
     StagedTask.objects.update(due_at=now() - timedelta(hours=1))
-    send_due("default")
+    module = "sending_staged" if find_spec("django_idempotency.outbox.sending_staged") else "sending"  # up to 3.0.0
+    import_module(f"django_idempotency.outbox.{module}").send_due("default")
     with app.connection() as broker:
         messages = list(iter(lambda: broker.default_channel.basic_get("mail", no_ack=True), None))
     assert {each.headers["id"] for each in messages} <= ids | {"held"}

@@ -2,7 +2,7 @@ from django.contrib import admin
 from django.urls import path
 
 from django_idempotency.admin.filters import StateFilter
-from django_idempotency.admin.keys import IdempotencyKeyAdmin
+from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.models import IdempotencyKey
 
 

@@ -25,9 +25,9 @@ from django.utils.functional import cached_property
 
 from ...core.contexts import contextmanager
 from ...core.errors import MalformedKey, without_arguments
+from ...internals.django.requests import find_uploads, is_parsed_from_stream
 from .form_limits import FORM_TOO_LARGE, refuse_large_form
 from .lengths import BROKEN_OFF, ends_early, find_least_length, has_broken_off, is_cut_off, read_length
-from .requests import find_uploads, is_parsed_from_stream
 
 _CHUNK = 64 * 1024
 

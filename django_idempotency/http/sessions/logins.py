@@ -10,7 +10,7 @@ from typing import Any
 from django.contrib.auth.signals import user_logged_in
 from django.dispatch import receiver
 
-from ...claims.claim import find_current_claim
+from ...claims.base import find_current_claim
 from ...core.policy import UNSAFE_METHODS
 from ...core.scope import endpoint_of
 from ...notices import warn_once

@@ -35,7 +35,7 @@ from ..core.errors import (
 )
 from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_TENANCY, EventRules
 from ..core.headers import PACKED, PACKED_BY
-from ..core.keys import record_id
+from ..core.keys_and_ids import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of, is_of_function
@@ -54,11 +54,11 @@ from ..transactions.request import RequestTransactions
 from ..transactions.state import is_used
 from . import corrections
 from .atomic import AtomicClaim
-from .claim import Claim, Reporter, find_current_claim
+from .base import Claim, Reporter, find_current_claim
 from .comparing import check_same_request, make_fingerprint
 from .keyed_request import KeyedRequest
-lazy from ..operations.claim import PhasedClaim
 lazy from ..operations.packing import unpack_by_operation
+lazy from ..operations.phased import PhasedClaim
 lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
 lazy from ..storage.mismatches import count_mismatch

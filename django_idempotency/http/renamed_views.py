@@ -19,27 +19,27 @@ from django.db import connections
 from django.db.models import Q, QuerySet, Value, functions
 from django.utils import timezone
 
-from ...claims.claiming import database_for
-from ...claims.comparing import has_fingerprint
-from ...claims.keyed_request import KeyedRequest
-from ...conf import current
-from ...core.errors import StoreUnavailable
-from ...core.keys import record_id
-from ...core.policy import ResolvedPolicy
-from ...core.processes import per_process
-from ...core.request_outcomes import MARK, mark_of
-from ...core.scope import endpoint_of, is_of_function
-from ...internals.django.querysets import read_uncached
-from ...internals.django.testing import within_test_environment
-from ...models import IdempotencyKey, OutcomeCount
-from ...notices import log_once
-from ...storage.encryption import CannotDecrypt
-from ...transactions.before_claim import as_plain_read
-from ...transactions.connecting import background_connection, background_round, replaced_connection
-from ...transactions.own_sql import time_limit
-from ..layers import dotted_path, own_attribute
-lazy from ...storage.dialects import Now
-lazy from ...urls.discovery.protections import list_routed_endpoints
+from ..claims.claim_or_replay import database_for
+from ..claims.comparing import has_fingerprint
+from ..claims.keyed_request import KeyedRequest
+from ..conf import current
+from ..core.errors import StoreUnavailable
+from ..core.keys_and_ids import record_id
+from ..core.policy import ResolvedPolicy
+from ..core.processes import per_process
+from ..core.request_outcomes import MARK, mark_of
+from ..core.scope import endpoint_of, is_of_function
+from ..internals.django.querysets import read_uncached
+from ..internals.django.testing import within_test_environment
+from ..models import IdempotencyKey, OutcomeCount
+from ..notices import log_once
+from ..storage.encryption import CannotDecrypt
+from ..transactions.before_claim import as_plain_read
+from ..transactions.connecting import background_connection, background_round, replaced_connection
+from ..transactions.own_sql import time_limit
+from .layers import dotted_path, own_attribute
+lazy from ..storage.dialects import Now
+lazy from ..urls.discovery.protections import list_routed_endpoints
 
 SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
 

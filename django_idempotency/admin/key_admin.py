@@ -24,8 +24,8 @@ from django.utils.html import format_html
 from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..core.causes import Cause
+from ..investigation import display
 from ..models import IdempotencyKey
-from ..recovery.support import display
 from ..storage.ages import with_ages
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..transactions.errors import error_class

@@ -8,7 +8,7 @@ from django.forms.formsets import DELETION_FIELD_NAME
 from django.forms.utils import ErrorList
 from django.http import HttpRequest
 
-from ...internals.django.responses import has_been_validated
+from ..internals.django.responses import has_been_validated
 
 
 def find_form_errors(request: HttpRequest, context: Any) -> Iterator[bool]:

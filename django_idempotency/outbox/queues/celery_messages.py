@@ -11,8 +11,8 @@ from weakref import WeakKeyDictionary
 
 from kombu import serialization
 
-from ..internals import celery
-from .errors import Unroutable
+from ...internals import celery
+from ..errors import Unroutable
 
 Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""

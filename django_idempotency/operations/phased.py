@@ -16,7 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import autodiscover_modules
 
 from ..awaiting import awaited
-from ..claims.claim import Claim, HandlerResult, is_rolled_back
+from ..claims.base import Claim, HandlerResult, is_rolled_back
 from ..claims.leased import commit_before_claim, release_committed
 from ..core.causes import Reason
 from ..core.contexts import contextmanager

@@ -4,9 +4,9 @@ import json
 import re
 from collections.abc import Iterator
 
-from ...core.fingerprint import Body, FormBody, JsonBody, MultipartBody
-from ...notices import warn_once
-from ..plan import Plan
+from ..core.fingerprint import Body, FormBody, JsonBody, MultipartBody
+from ..notices import warn_once
+from .plan import Plan
 
 _LARGEST_JSON = 16 * 1024
 """A larger body is not parsed once more for a warning."""

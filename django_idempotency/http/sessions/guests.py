@@ -15,8 +15,8 @@ from django.contrib.sessions.backends import db, signed_cookies
 from django.db import router
 from django.http import HttpRequest
 
-from ...claims.claim import Claim
-from ...claims.claiming import has_record
+from ...claims.base import Claim
+from ...claims.claim_or_replay import has_record
 from ...core.scope import build_scope
 from ...scopes import GUEST_NAME, name_guest, name_session
 from ..plan import Plan

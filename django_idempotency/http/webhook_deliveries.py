@@ -6,20 +6,20 @@ from functools import partial
 
 from django.http import HttpRequest, HttpResponse
 
-from ...claims.claiming import database_for
-from ...claims.keyed_request import KeyedRequest
-from ...core.errors import ResponseNotStored
-from ...core.fingerprint import Content
-from ...core.keys import record_id
-from ...core.policy import ResolvedPolicy
-from ...core.scope import build_scope, endpoint_of
-from ...core.states import RecordedResponse
-from ...internals.django.streams import call_and_rewind
-from ...models import IdempotencyKey
-from ...storage.dialects import Now
-from ...webhooks import WebhookScope
-from ..responses import replay
-lazy from ...formats.deliveries import contents_of_recipes, is_same_delivery
+from ..claims.claim_or_replay import database_for
+from ..claims.keyed_request import KeyedRequest
+from ..core.errors import ResponseNotStored
+from ..core.fingerprint import Content
+from ..core.keys_and_ids import record_id
+from ..core.policy import ResolvedPolicy
+from ..core.scope import build_scope, endpoint_of
+from ..core.states import RecordedResponse
+from ..models import IdempotencyKey
+from ..storage.dialects import Now
+from ..webhooks import WebhookScope
+from .bodies.streams import call_and_rewind
+from .responses import replay
+lazy from ..formats.deliveries import contents_of_recipes, is_same_delivery
 
 
 def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:

@@ -13,17 +13,17 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
-from ...core.causes import Cause
-from ...core.headers import GIVEN_UP
-from ...core.progress import StepKind, given_up_in, has_answered, was_never_executed
-from ...core.scope import WITHOUT_KEY, endpoint_of
-from ...core.states import State
-from ...core.wording import in_largest_unit
-from ...models import IdempotencyKey
-from ...storage.ages import claims_by_id
-from ...storage.contents import read_progress, read_request_line, read_response
-from ...storage.encryption import CannotDecrypt
-lazy from ..decisions import Refusal
+from ..core.causes import Cause
+from ..core.headers import GIVEN_UP
+from ..core.progress import StepKind, given_up_in, has_answered, was_never_executed
+from ..core.scope import WITHOUT_KEY, endpoint_of
+from ..core.states import State
+from ..core.wording import in_largest_unit
+from ..models import IdempotencyKey
+from ..storage.ages import claims_by_id
+from ..storage.contents import read_progress, read_request_line, read_response
+from ..storage.encryption import CannotDecrypt
+lazy from ..recovery.decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
     "in flight": pgettext_lazy("idempotency", "running"),

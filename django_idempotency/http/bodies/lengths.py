@@ -16,12 +16,8 @@ from django.core.handlers.wsgi import LimitedStream
 from django.http import HttpRequest
 
 from ...core.errors import MalformedBody
-from ...core.fingerprint import (
-    FORM,
-    MULTIPART,
-    is_json,
-)
-from .requests import is_parsed_from_stream
+from ...core.fingerprint import FORM, MULTIPART, is_json
+from ...internals.django.requests import is_parsed_from_stream
 
 BROKEN_OFF = "the connection ended before it was complete"
 

@@ -18,18 +18,18 @@ from django.contrib.auth import get_user_model
 from django.core.exceptions import FieldDoesNotExist, ValidationError
 from django.db.models import Q, QuerySet
 
-from ...conf import current
-from ...core.keys import as_id, record_id
-from ...core.scope import escape_principal
-from ...core.states import State
-from ...models import IdempotencyKey
-from ...monitoring.accounting import looks_derived
-from ...operations.derivation import derive_key
-from ...scopes import name_user
-from ...storage.ages import claims_in_flight, with_ages
-from ...storage.backlog import find_by_open_call
-from ...storage.callers import of_scope
-from ...storage.contents import measure_body
+from ..conf import current
+from ..core.keys_and_ids import as_id, record_id
+from ..core.scope import escape_principal
+from ..core.states import State
+from ..models import IdempotencyKey
+from ..monitoring.accounting import looks_derived
+from ..operations.derivation import derive_key
+from ..scopes import name_user
+from ..storage.ages import claims_in_flight, with_ages
+from ..storage.backlog import find_by_open_call
+from ..storage.callers import of_scope
+from ..storage.contents import measure_body
 from .deadlines import read_in_time
 from .pasted import tidy
 

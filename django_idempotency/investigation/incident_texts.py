@@ -8,12 +8,12 @@ from datetime import timedelta
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _, ngettext, pgettext
 
-from ...conf import current
-from ...core.causes import WAITS_FOR_SYSTEM, Cause
-from ...monitoring import history
-from ...monitoring.incident import UnfinishedGroup
-from ...monitoring.trend import Trend
-from ...operations.discovery import load_operations
+from ..conf import current
+from ..core.causes import WAITS_FOR_SYSTEM, Cause
+from ..monitoring import history
+from ..monitoring.incident import UnfinishedGroup
+from ..monitoring.trend import Trend
+from ..operations.discovery import load_operations
 from .display import CAUSE_LABELS, format_duration
 
 _LONGEST_ESTIMATE = timedelta(days=7)

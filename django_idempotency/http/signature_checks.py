@@ -7,14 +7,14 @@ from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOpera
 from django.db import Error as DatabaseFailure
 from django.http import Http404, HttpRequest, RawPostDataException, UnreadablePostError
 
-from ...awaiting import awaited
-from ...claims.claiming import refuse_outage
-from ...core.errors import IdempotencyError, InvalidSignature, MalformedBody, MethodNotAllowed, without_arguments
-from ...internals.django.lengths import BROKEN_OFF
-from ...internals.django.streams import call_and_rewind
-from ...notices import log_once
-from ...webhooks import refusal_reasons
-from ..plan import Plan
+from ..awaiting import awaited
+from ..claims.claim_or_replay import refuse_outage
+from ..core.errors import IdempotencyError, InvalidSignature, MalformedBody, MethodNotAllowed, without_arguments
+from ..notices import log_once
+from ..webhooks import refusal_reasons
+from .bodies.lengths import BROKEN_OFF
+from .bodies.streams import call_and_rewind
+from .plan import Plan
 
 _NO_MISTAKES = (
     BadRequest,

@@ -4,9 +4,9 @@ import re
 import unicodedata
 from contextlib import suppress
 
-from ...core.arguments import as_key
-from ...core.errors import MalformedKey
-from ...core.keys import as_id, parse_key
+from ..core.arguments import as_key
+from ..core.errors import MalformedKey
+from ..core.keys_and_ids import as_id, parse_key
 
 _QUOTES = "\"'`<>\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb\u2039\u203a"
 

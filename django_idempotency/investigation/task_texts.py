@@ -5,7 +5,7 @@ from typing import Any
 
 from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
-from ...models import StagedTask
+from ..models import StagedTask
 from .display import describe_for_list, format_exact_time
 
 _CLOCKS_DIFFER = timedelta(seconds=1)

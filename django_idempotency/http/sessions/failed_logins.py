@@ -16,7 +16,7 @@ from typing import Any
 
 from django.db import Error as DatabaseFailure
 
-from ...claims.claim import find_outermost_claim
+from ...claims.base import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
 from ...internals.django.signals import Receiver
 from ...transactions.watching import WriteAttempts, watch_connections

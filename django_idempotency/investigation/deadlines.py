@@ -8,10 +8,10 @@ from typing import Any
 from django.db import Error as DatabaseFailure, connections
 from django.db.models import QuerySet
 
-from ...core.contexts import contextmanager
-from ...transactions import sqlstates
-from ...transactions.errors import sqlstate
-from ...transactions.own_sql import time_limit
+from ..core.contexts import contextmanager
+from ..transactions import sqlstates
+from ..transactions.errors import sqlstate
+from ..transactions.own_sql import time_limit
 
 _SHORTEST = 0.5  # seconds. The limit also applies to the statements that take it back.
 _LONGEST = 7 * 24 * 3600  # PostgreSQL counts milliseconds in 32 bits.

@@ -18,12 +18,12 @@ from uuid import UUID
 from django.db.models import Case, F, Q, QuerySet, Value, When
 from django.db.models.functions import Greatest
 
-from ...core.fingerprint import PLAIN_SCHEME
-from ...core.scope import WITHOUT_KEY, endpoint_of
-from ...core.states import State
-from ...models import IdempotencyKey
-from ...storage.ages import claims_in_flight, span, with_ages
-from ...urls.discovery.endpoints import find_webhook_endpoints
+from ..core.fingerprint import PLAIN_SCHEME
+from ..core.scope import WITHOUT_KEY, endpoint_of
+from ..core.states import State
+from ..models import IdempotencyKey
+from ..storage.ages import claims_in_flight, span, with_ages
+from ..urls.discovery.endpoints import find_webhook_endpoints
 from .deadlines import read_in_time
 
 CLOSE = timedelta(minutes=30)

@@ -8,11 +8,11 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
-from ...claims.claim import Claim
-from ...core.states import RecordedResponse
-from ...notices import warn_once
-from ..plan import Plan
-from ..responses import has_events, stays_unread
+from ..claims.base import Claim
+from ..core.states import RecordedResponse
+from ..notices import warn_once
+from .plan import Plan
+from .responses import has_events, stays_unread
 
 _SLOW = 2.0  # seconds
 

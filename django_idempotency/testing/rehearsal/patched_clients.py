@@ -26,7 +26,7 @@ from ...internals.django.testing import (
     without_capturing,
 )
 from ..clients import add_key_to_environ, add_key_to_scope
-from ..sending import RetrySafetyClient
+from ..repeated_request import RetrySafetyClient
 from .attempts import Attempt, judge_first, judge_retry
 from .findings import Finding, Result, add_finding, prepare_file
 from .handlers import find_urlconf, note_reached

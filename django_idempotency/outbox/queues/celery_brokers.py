@@ -12,10 +12,10 @@ listens, and one with a ``countdown`` for a quorum queue without its binding, be
 from contextlib import suppress
 from typing import Any
 
-from ..internals import celery
+from ...internals import celery
+from ..errors import BrokerUnreachable, MayBeSent, Unroutable
 from . import celery_messages
-from .errors import BrokerUnreachable, MayBeSent, Unroutable
-lazy from .queues.base import Producers
+lazy from .base import Producers
 
 _SOCKET_TIMEOUT = 10.0
 _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}
