@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from unittest.mock import patch
 
 import pytest
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, Permission, User
 from django.db import connection, connections
 
 from django_idempotency.models import IdempotencyKey
@@ -78,3 +78,18 @@ def eu(any_alias, db, settings, sqlite_file):
         editor.delete_model(Group)
     IdempotencyKey.objects.using(alias).all().delete()
     made.close()
+
+
+@pytest.fixture
+def support(client):
+    """Somebody who may view keys, users and payments."""
+    user = User.objects.create_user("support", is_staff=True)
+    names = ("view_idempotencykey", "view_user", "view_cardpayment")
+    user.user_permissions.set(Permission.objects.filter(codename__in=names))
+    client.force_login(user)
+    return client
+
+
+@pytest.fixture
+def alice():
+    return User.objects.create_user("alice", "Alice@example.com")

@@ -1,7 +1,7 @@
 """What the package assumes about the transactions of Django and psycopg, and about asgiref.
 
-The savepoints and the early BEGIN are in integration/claims/test_savepoints.py,
-and cursors in scenarios/test_unread_generators.py.
+The savepoints and the early BEGIN are in integration/transactions/test_savepoints.py,
+and cursors in scenarios/transactions/test_unread_generators.py.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Add, decline and replace the jobs, with a real beat under the schedulers of other packages.
 
-Arguments choose among ``CHECKS``. ``tests/integration/tasks/test_scheduling.py`` has Celery's own scheduler.
+Arguments choose among ``CHECKS``. ``tests/integration/celery_tasks/test_scheduling.py`` has Celery's own scheduler.
 """
 
 import subprocess

@@ -1,0 +1,1 @@
+"""Whose key it is: users, guests, sessions, scopes and tenants."""

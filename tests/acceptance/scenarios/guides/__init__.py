@@ -1,0 +1,1 @@
+"""The views of the how-to guides, as they are printed there."""

@@ -1,0 +1,1 @@
+"""A second request with the same key: at the same time or later, unchanged, changed or corrected."""
