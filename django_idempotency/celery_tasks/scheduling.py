@@ -11,7 +11,7 @@ from typing import Any
 from django.utils.module_loading import import_string
 
 from ..conf import current
-from ..internals.celery_schedules import Schedule, read_assigned_schedule, read_schedule_of_settings, send_once
+from ..internals.celery_schedules import Schedule, read_schedule_of_settings, send_once
 from ..schedules import beat_schedule
 
 _PREFIX = "django_idempotency.tasks."
@@ -20,10 +20,10 @@ _PREFIX = "django_idempotency.tasks."
 def add_jobs(make_scheduler: Callable[..., Any]) -> Any:
     """Put the jobs into ``app.conf.beat_schedule``, and return a scheduler that has read it."""
     preview = make_scheduler(lazy=True)  # It reads no schedule.
-    schedule = preview.app.conf.beat_schedule  # Change it in place: in Celery 5.4, a setting hides an assignment.
-    if current().SCHEDULE_JOBS and (jobs := _pick_jobs(read_schedule_of_settings(preview.app))):
-        # The project may have assigned app.conf.beat_schedule too, and Celery uses only one of the two.
-        schedule.update({**({} if _pick_jobs(schedule) else jobs), **read_assigned_schedule(preview.app), **schedule})
+    schedule = preview.app.conf.beat_schedule
+    if current().SCHEDULE_JOBS and not _pick_jobs(schedule):
+        # If the project has assigned app.conf.beat_schedule, that hides the jobs in its settings.
+        schedule.update(_pick_jobs(read_schedule_of_settings(preview.app)) | schedule)
     # Under names of their own, so that rows of django-celery-beat tell whether this function has made them.
     automatic = {f"{name} (automatic)": entry for name, entry in beat_schedule().items()}
     is_wanted = current().SCHEDULE_JOBS and _pick_jobs(schedule).keys() <= automatic.keys()

@@ -1,6 +1,5 @@
-"""Celery uses one of a project's schedules, and has no public way to show the other.
+"""An assignment to ``app.conf.beat_schedule`` hides ``CELERY_BEAT_SCHEDULE``, which Celery has no public way to show.
 
-In 5.4, the setting ``CELERY_BEAT_SCHEDULE`` hides ``app.conf.beat_schedule``. In 5.7, it is the other way round.
 The app must have loaded its configuration.
 """
 
@@ -28,11 +27,6 @@ def send_once(scheduler: Any, prefix: str) -> None:
     """Send the tasks whose names have this prefix as Celery's own scheduler does, and not once for each tenant."""
     plain, by_tenant = partial(Scheduler.apply_entry, scheduler), scheduler.apply_entry
     scheduler.apply_entry = lambda entry, **kw: (plain if entry.task.startswith(prefix) else by_tenant)(entry, **kw)
-
-
-def read_assigned_schedule(app: Any) -> Schedule:
-    """Return what the project has assigned to ``app.conf.beat_schedule``."""
-    return app.conf.changes.get("beat_schedule") or {}
 
 
 def read_schedule_of_settings(app: Any) -> Schedule:

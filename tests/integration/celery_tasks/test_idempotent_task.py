@@ -629,10 +629,9 @@ class TestDelivery:
         assert orders == [7]
 
 
-@pytest.mark.parametrize("missing", ["celery", "celery.contrib.django.task"], ids=["no Celery", "Celery 5.3"])
-def test_without_celery_the_module_can_be_imported_and_its_names_tell_of_the_extra(monkeypatch, missing):
+def test_without_celery_the_module_can_be_imported_and_its_names_tell_of_the_extra(monkeypatch):
     """Other queues import the module ``tasks`` of each installed app."""
-    monkeypatch.setitem(sys.modules, missing, None)
+    monkeypatch.setitem(sys.modules, "celery", None)
     monkeypatch.delitem(sys.modules, "django_idempotency.celery_tasks")
     monkeypatch.delitem(sys.modules, "django_idempotency.celery_tasks.idempotent_task")
     monkeypatch.delitem(sys.modules, "django_idempotency.internals.celery")
