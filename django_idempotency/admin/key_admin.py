@@ -14,9 +14,9 @@ from django.contrib import admin
 from django.contrib.admin.views.main import ChangeList
 from django.core.checks import CheckMessage
 from django.core.exceptions import PermissionDenied, ValidationError
-from django.core.paginator import Paginator
+from django.core.paginator import Page, Paginator
 from django.db import Error as DatabaseFailure, connections, transaction
-from django.db.models import QuerySet
+from django.db.models import Model
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.utils.functional import SimpleLazyObject, cached_property
@@ -26,7 +26,7 @@ from django.utils.translation import gettext as _, pgettext_lazy
 from ..core.causes import Cause
 from ..investigation import display
 from ..models import IdempotencyKey
-from ..storage.ages import with_ages
+from ..storage.ages import Keys, with_ages
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..transactions.errors import error_class
 from ..transactions.own_sql import time_limit
@@ -40,10 +40,10 @@ lazy from ..checks.settings import check_hidden_databases
 lazy from .dashboard.pages import show_dashboard, show_store
 lazy from .finding_pages import show_search
 
-type Keys = QuerySet[IdempotencyKey]
+type _Page = Page[IdempotencyKey]
 
 if TYPE_CHECKING:
-    _Paginator = Paginator[Any]
+    _Paginator = Paginator[IdempotencyKey]
 else:
     _Paginator = Paginator
 
@@ -56,15 +56,16 @@ class KeyList(ChangeList):
         """Whether an empty list may hide unfinished keys of its database."""
         return any(self.params.get(each.parameter_name or "") for each in FILTERS if each is not DatabaseFilter)
 
-    def get_ordering(self, request: HttpRequest, queryset: Any) -> list[Any]:
+    def get_ordering(self, request: HttpRequest, queryset: Keys) -> list[Any]:
         """Ignore the columns that the query string names: most have no index."""
         return list(self.model_admin.get_ordering(request))
 
-    def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Any:
-        keys = super().get_queryset(request, exclude_parameters)
-        return keys.annotate(listed_system=system_of_claim(), listed_cause=cause_of_claim())
+    def get_queryset(self, request: HttpRequest, exclude_parameters: list[str | None] | None = None) -> Keys:
+        keys: Keys = super().get_queryset(request, exclude_parameters)
+        columns = {"listed_system": system_of_claim(), "listed_cause": cause_of_claim()}
+        return keys.annotate(**columns)
 
-    def url_for_result(self, result: Any) -> str:
+    def url_for_result(self, result: Model) -> str:
         admin: Any = self.model_admin
         return str(admin.address_of(result))
 
@@ -82,11 +83,12 @@ class UnfinishedPaginator(_Paginator):
     def num_pages(self) -> int:
         return max(1, ceil(min(self.count, AT_MOST) / self.per_page))
 
-    def page(self, number: Any) -> Any:
+    def page(self, number: int | str) -> _Page:
         """Find the ids first. The database would compute the columns of all keys before it sorts them."""
         keys: Any = self.object_list
-        page: Any = super().page(number)
-        ids = list(page.object_list.values_list("pk", flat=True))
+        page = super().page(number)
+        on_page: Any = page.object_list
+        ids = list(on_page.values_list("pk", flat=True))
         page.object_list = keys.filter(pk__in=ids)
         return page
 
@@ -187,19 +189,19 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
 
-    def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_change_permission(self, request: HttpRequest, obj: IdempotencyKey | None = None) -> bool:
         return False
 
-    def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
+    def has_delete_permission(self, request: HttpRequest, obj: IdempotencyKey | None = None) -> bool:
         return False
 
-    def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
+    def lookup_allowed(self, lookup: str, value: object, request: HttpRequest | None = None) -> bool:
         return any(lookup == each.parameter_name for each in FILTERS)
 
     def get_queryset(self, request: HttpRequest) -> Keys:
         return with_ages(super().get_queryset(request).using(database_of(request)))
 
-    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> IdempotencyKey | None:
         """Read all columns at once. A query for a deferred one could find the record sealed, or released."""
         try:
             return self.get_queryset(request).defer(None).get(pk=object_id)
@@ -213,7 +215,9 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
             return [*kept, "response_status", "key_start"]
         return columns
 
-    def get_paginator(self, request: HttpRequest, queryset: Any, per_page: int, *args: Any, **kwargs: Any) -> Any:
+    def get_paginator(
+        self, request: HttpRequest, queryset: Keys, per_page: int, *args: Any, **kwargs: Any
+    ) -> _Paginator:
         if lists_sealed(request):
             return super().get_paginator(request, queryset, per_page, *args, **kwargs)
         return UnfinishedPaginator(queryset, per_page, *args, **kwargs)
@@ -225,11 +229,11 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
         return KeyList
 
     @admin.display(description=pgettext_lazy("idempotency", "state"))
-    def state_now(self, key: Any) -> str:
+    def state_now(self, key: IdempotencyKey) -> str:
         return mark_state(key)
 
     @admin.display(description=pgettext_lazy("idempotency", "age"))
-    def age(self, key: Any) -> str:
+    def age(self, key: IdempotencyKey) -> str:
         return display.format_duration(key.age)
 
     @admin.display(description=pgettext_lazy("idempotency", "request"))
@@ -245,10 +249,10 @@ class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
         return display.shorten_key(key)
 
     @admin.display(description=pgettext_lazy("idempotency", "system"))
-    def system_now(self, key: Any) -> str | None:
+    def system_now(self, key: IdempotencyKey) -> str | None:
         return key.listed_system or None
 
     @admin.display(description=pgettext_lazy("idempotency", "cause"))
-    def cause_now(self, key: Any) -> str:
+    def cause_now(self, key: IdempotencyKey) -> str:
         label = display.CAUSE_LABELS[Cause(key.listed_cause)]
         return format_html('<span title="{}">{}</span>', key.held_reason or "", label)

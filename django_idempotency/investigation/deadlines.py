@@ -6,9 +6,11 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from django.db import Error as DatabaseFailure, connections
-from django.db.models import QuerySet
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
+from ..models import IdempotencyKey
+from ..storage.ages import Keys
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 from ..transactions.own_sql import time_limit
@@ -19,7 +21,7 @@ _LONGEST = 7 * 24 * 3600  # PostgreSQL counts milliseconds in 32 bits.
 _SQLITE_STEPS = 10_000  # After so many steps of a query, SQLite asks whether to go on.
 
 
-def read_in_time(records: QuerySet[Any], deadline: float | None) -> list[Any] | None:
+def read_in_time(records: Keys, deadline: float | None) -> list[IdempotencyKey] | None:
     """Return None if the time runs out. The deadline is by ``time.monotonic()``."""
     if deadline is None:
         return list(records)
@@ -46,7 +48,7 @@ def _limit_statements(connection: Any, seconds: float) -> AbstractContextManager
 
 
 @contextmanager
-def _interrupt_after(connection: Any, seconds: float) -> Iterator[None]:
+def _interrupt_after(connection: BaseDatabaseWrapper, seconds: float) -> Iterator[None]:
     end = time.monotonic() + seconds
     connection.ensure_connection()
     connection.connection.set_progress_handler(lambda: time.monotonic() > end, _SQLITE_STEPS)
@@ -57,7 +59,7 @@ def _interrupt_after(connection: Any, seconds: float) -> Iterator[None]:
 
 
 @contextmanager
-def _set_variable(connection: Any, name: str, value: float) -> Iterator[None]:
+def _set_variable(connection: BaseDatabaseWrapper, name: str, value: float) -> Iterator[None]:
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT @@SESSION.{name}")
         (before,) = cursor.fetchone()

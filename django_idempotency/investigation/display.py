@@ -105,13 +105,13 @@ def _describe_call(name: str, step: dict[str, Any]) -> str:
     return ", ".join(parts)
 
 
-def describe_given_up(key: Any) -> list[str]:
+def describe_given_up(key: IdempotencyKey) -> list[str]:
     """Return a sentence for each call that was given up. The operation has treated it like a refusal."""
     if key.operation is None:
         return []
     reasons: Sequence[str] = ()
     with suppress(CannotDecrypt, IdempotencyKey.DoesNotExist):  # These columns are deferred, and the row may be gone.
-        if key.state == State.SEALED:
+        if key.response_status is not None:  # It is sealed.
             notes = read_response(key.pk, key.response_status, key.response_headers or (), None).headers
             reasons = [value for name, value in notes if name == GIVEN_UP]
         elif any(step.get("declined") for step in key.steps or ()):
@@ -188,12 +188,12 @@ def describe_request(key: IdempotencyKey) -> str:
     return capfirst(", ".join(_split_words(part) for part in parts))
 
 
-def find_request_line(key: Any) -> str | None:
+def find_request_line(key: IdempotencyKey) -> str | None:
     """Return the method and the path of an unfinished request. Show them only to those who may read bodies."""
     if key.state == State.SEALED:
         return None
     # The column is deferred, and the row may have been sealed or released since.
-    claim = claims_by_id(key._state.db, [key.pk])  # noqa: SLF001 - documented
+    claim = claims_by_id(key.database, [key.pk])
     return read_request_line(key.scope, key.key, claim.values_list("response_body", flat=True).first())
 
 
@@ -216,7 +216,7 @@ def describe_gap(key: IdempotencyKey, other: IdempotencyKey) -> str:
     return _("%s later") % format_duration(gap)
 
 
-def describe_next_sweep(key: Any) -> str:
+def describe_next_sweep(key: IdempotencyKey) -> str:
     if find_state(key) == "needs review":
         return _("none: the key needs review")
     if find_state(key) == "interrupted":
@@ -226,19 +226,19 @@ def describe_next_sweep(key: Any) -> str:
     return format_time(key.sweep_after)
 
 
-def find_state(key: Any) -> str:
+def find_state(key: IdempotencyKey) -> str:
     """Return the state in the words of the code. ``ON_SCREEN`` has those for people.
 
     :param key: a row of ``storage.ages.with_ages``.
     """
     if key.state == State.SEALED:
         return "expired" if key.kept_for <= timedelta(0) else "sealed"
-    return str(key.claim_state)
+    return key.claim_state
 
 
-def describe_lease(key: Any) -> str:
+def describe_lease(key: IdempotencyKey) -> str:
     """:param key: a claim in flight, as a row of ``storage.ages.with_ages``."""
-    left: timedelta = key.lease_left
+    left = key.lease_left
     if left > timedelta(0):
         return format_duration(left)
     return _("expired %s ago") % format_duration(-left)

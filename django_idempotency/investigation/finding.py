@@ -16,7 +16,7 @@ from uuid import UUID
 
 from django.contrib.auth import get_user_model
 from django.core.exceptions import FieldDoesNotExist, ValidationError
-from django.db.models import Q, QuerySet
+from django.db.models import Q
 
 from ..conf import current
 from ..core.keys_and_ids import as_id, record_id
@@ -26,7 +26,7 @@ from ..models import IdempotencyKey
 from ..monitoring.accounting import looks_derived
 from ..operations.derivation import derive_key
 from ..scopes import name_user
-from ..storage.ages import claims_in_flight, with_ages
+from ..storage.ages import Keys, claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
 from ..storage.contents import measure_body
@@ -58,7 +58,7 @@ class Search:
     is_cut_short: bool = False
     """Whether the time ran out, so that a record may exist although it was not found."""
 
-    def find_at_once(self) -> list[Any]:
+    def find_at_once(self) -> list[IdempotencyKey]:
         """Return the record with this id. Without one, return the claims in flight, and those with an expected id."""
         records = IdempotencyKey.objects.using(self.alias)
         if by_id := self._read(records.filter(pk__in=self._typed_ids())):
@@ -71,7 +71,7 @@ class Search:
         in_flight = self._read(self._with_key(records.filter(state=State.IN_FLIGHT)))
         return self._latest([*in_flight, *self._read(records.filter(pk__in=expected))])
 
-    def find(self) -> list[Any]:
+    def find(self) -> list[IdempotencyKey]:
         """Return the records in any state, the latest last."""
         found = self.find_at_once()
         if self._is_complete(found):
@@ -83,7 +83,7 @@ class Search:
             return found
         return self._latest([*found, *more])
 
-    def _is_complete(self, found: list[Any]) -> bool:
+    def _is_complete(self, found: list[IdempotencyKey]) -> bool:
         """Return whether the search by ids has made it needless to read all sealed records."""
         if self.keys and self.scope is not None:
             return True
@@ -121,13 +121,13 @@ class Search:
                 return set()
             rest = claims.filter(id__gt=chunk[-1][0])
 
-    def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
+    def _with_key(self, records: Keys) -> Keys:
         return records.filter(key__in=self.keys) if self.keys else records
 
-    def _read(self, records: QuerySet[IdempotencyKey]) -> list[Any]:
+    def _read(self, records: Keys) -> list[IdempotencyKey]:
         return list(self._select(records))
 
-    def _select(self, records: QuerySet[IdempotencyKey]) -> Any:
+    def _select(self, records: Keys) -> Keys:
         owned = Q()
         for caller in self.callers:
             owned |= of_scope(f"{caller}/*")
@@ -135,14 +135,14 @@ class Search:
             owned &= Q(scope=self.scope)
         return _with_details(records.filter(owned)).order_by("-claimed_at")[: self.most]
 
-    def _latest(self, records: list[Any]) -> list[Any]:
+    def _latest(self, records: list[IdempotencyKey]) -> list[IdempotencyKey]:
         # A claim that is sealed during the search is read twice.
         distinct = {(record.pk, record.claimed_at): record for record in records}
         ordered = sorted(distinct.values(), key=lambda record: (record.claimed_at, record.pk))
         return ordered[-self.most :] if self.most else ordered
 
 
-def _list_derived_keys(scope: str, key: str, steps: Any) -> list[str]:
+def _list_derived_keys(scope: str, key: str, steps: list[dict[str, Any]] | None) -> list[str]:
     namespace = current().DERIVED_KEY_NAMESPACE or None
     derived_keys = []
     for step in steps or ():
@@ -193,9 +193,10 @@ def possible_ids(principals: Iterable[str], endpoints: Iterable[str], keys: Sequ
     return ids
 
 
-def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[Any]:
+def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[IdempotencyKey]:
     return list(_with_details(IdempotencyKey.objects.using(alias).filter(pk__in=ids)))
 
 
-def _with_details(keys: QuerySet[IdempotencyKey]) -> Any:
-    return with_ages(keys).annotate(response_size=measure_body())
+def _with_details(keys: Keys) -> Keys:
+    details = {"response_size": measure_body()}
+    return with_ages(keys).annotate(**details)

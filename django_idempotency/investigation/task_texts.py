@@ -1,11 +1,12 @@
 """What the admin and the commands say about a task that waits for a person."""
 
+from collections.abc import Mapping
 from datetime import timedelta
-from typing import Any
+from uuid import UUID
 
 from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
-from ..models import StagedTask
+from ..models import IdempotencyKey, StagedTask
 from .display import describe_for_list, format_exact_time
 
 _CLOCKS_DIFFER = timedelta(seconds=1)
@@ -24,14 +25,14 @@ HOW_TO_FIND_OUT = (
 )
 
 
-def find_own_record(task: StagedTask, records: dict[Any, Any]) -> Any:
+def find_own_record(task: StagedTask, records: Mapping[UUID, IdempotencyKey]) -> IdempotencyKey | None:
     """Return the record of the task's request if it is among these, which are given by their ids."""
-    record = records.get(task.record_id)
+    record = records.get(task.record_id) if task.record_id else None
     # Once a record has expired, another request with the same key gets the same id.
     return record if record is not None and record.claimed_at <= task.staged_at + _CLOCKS_DIFFER else None
 
 
-def describe_origin(task: StagedTask, record: Any) -> str:
+def describe_origin(task: StagedTask, record: IdempotencyKey | None) -> str:
     """Say which request has started the task.
 
     :param record: what ``find_own_record`` has returned.

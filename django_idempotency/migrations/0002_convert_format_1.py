@@ -1,9 +1,9 @@
-from typing import Any
-
+from django.apps.registry import Apps
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 
 
-def convert(apps: Any, schema_editor: Any) -> None:
+def convert(apps: Apps, schema_editor: BaseDatabaseSchemaEditor) -> None:
     """Format 1 had another migration named 0001, so only the tables tell the two formats apart."""
     connection = schema_editor.connection
     with connection.cursor() as cursor:

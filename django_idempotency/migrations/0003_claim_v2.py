@@ -4,6 +4,8 @@ from typing import Any
 
 from django.db import migrations
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.migrations.state import ProjectState
+from django.db.models import Model
 
 from ._initial import read_script
 
@@ -13,13 +15,17 @@ FUNCTIONS = ("limit_silence_v2", "record_v2", "claim_v2")
 class CreateFunctions(migrations.RunSQL):
     """``RunSQL`` for PostgreSQL alone. Unlike ``RunPython``, it shows in ``sqlmigrate``."""
 
-    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:  # noqa: ARG002
+    def database_forwards(
+        self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         self._execute(self.sql, schema_editor, to_state.apps.get_model(app_label, "IdempotencyKey"))
 
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:  # noqa: ARG002
+    def database_backwards(
+        self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         self._execute(self.reverse_sql, schema_editor, from_state.apps.get_model(app_label, "IdempotencyKey"))
 
-    def _execute(self, statements: Any, schema_editor: Any, keys: Any) -> None:
+    def _execute(self, statements: Any, schema_editor: BaseDatabaseSchemaEditor, keys: type[Model]) -> None:
         connection = schema_editor.connection
         if connection.vendor == "postgresql" and self.allow_migrate_model(connection.alias, keys):
             for statement in statements:

@@ -3,7 +3,9 @@
 from typing import Any
 
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.operations.base import Operation
+from django.db.migrations.state import ProjectState
 
 # With the default collation, "alice" and "Alice" would be one caller. With utf8mb4_bin, "alice" and "alice " would.
 _EXACT_TEXTS = "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_bin, ENGINE = InnoDB"
@@ -22,10 +24,12 @@ _CHANGES = (
 
 
 class MakeExactOnMySQL(Operation):
-    def state_forwards(self, app_label: str, state: Any) -> None:
+    def state_forwards(self, app_label: str, state: ProjectState) -> None:
         """The models stay as they are."""
 
-    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:  # noqa: ARG002
+    def database_forwards(
+        self, app_label: str, schema_editor: Any, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         connection = schema_editor.connection
         if connection.vendor != "mysql" or connection.mysql_is_mariadb:
             return
@@ -36,7 +40,9 @@ class MakeExactOnMySQL(Operation):
             if self.allow_migrate_model(connection.alias, model):
                 schema_editor.execute(f"ALTER TABLE {model._meta.db_table} {change}", params=None)  # noqa: SLF001
 
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
+    def database_backwards(
+        self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         """The earlier migrations work with the changed tables too."""
 
     def describe(self) -> str:

@@ -1,18 +1,20 @@
 """Index the claims that wait, while requests go on. After an interruption, it can be run again."""
 
-from typing import Any
-
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.operations.base import Operation
+from django.db.migrations.state import ProjectState
 
 from django_idempotency.storage import backlog_indexes
 
 
 class IndexBacklog(Operation):
-    def state_forwards(self, app_label: str, state: Any) -> None:
+    def state_forwards(self, app_label: str, state: ProjectState) -> None:
         """The models stay as they are."""
 
-    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:  # noqa: ARG002
+    def database_forwards(
+        self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         connection = schema_editor.connection
         if not self.allow_migrate_model(connection.alias, to_state.apps.get_model(app_label, "IdempotencyKey")):
             return
@@ -21,7 +23,9 @@ class IndexBacklog(Operation):
         elif backlog_indexes.is_supported_mysql(connection):
             backlog_indexes.add_on_mysql(schema_editor)
 
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:  # noqa: ARG002
+    def database_backwards(
+        self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState, to_state: ProjectState
+    ) -> None:
         connection = schema_editor.connection
         if not self.allow_migrate_model(connection.alias, to_state.apps.get_model(app_label, "IdempotencyKey")):
             return

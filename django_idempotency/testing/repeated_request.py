@@ -27,7 +27,7 @@ from rest_framework.test import APIClient
 from .. import failpoints
 from ..conf import current
 
-Send = Callable[[], Any]
+Send = Callable[[], HttpResponse]
 Sign = Callable[[bytes, Mapping[str, str]], Mapping[str, str]]
 
 _WORKER_TIMEOUT = 60
@@ -48,11 +48,11 @@ class Request:
             return self
         return replace(self, headers={**self.headers, **self.sign(force_bytes(self.body), self.headers)})
 
-    def send(self, client: Any) -> Any:
+    def send(self, client: APIClient) -> HttpResponse:
         # A copy, because a client keeps the exception of its last request, and threads would mix them up.
-        return copy(client).generic(
-            self.method, self.url, self.body, content_type=self.content_type, headers=self.with_signature().headers
-        )
+        send: Callable[..., HttpResponse] = copy(client).generic  # Its stub takes no bytes.
+        headers = self.with_signature().headers
+        return send(self.method, self.url, self.body, content_type=self.content_type, headers=headers)
 
 
 def encode(data: Any, format: str) -> tuple[str | bytes, str]:
@@ -78,7 +78,7 @@ def client_of(user: Any) -> APIClient:
     return client
 
 
-def make_stranger(user: Any) -> Any:
+def make_stranger(user: object) -> object:
     """Return a new user, or None if the project's users need more than a name."""
     if user is None:
         return None
@@ -100,10 +100,10 @@ def why_one_connection() -> str:
     return ""
 
 
-def send_in_threads(send: Send, count: int) -> list[Any]:
+def send_in_threads(send: Send, count: int) -> list[HttpResponse]:
     barrier = Barrier(count)
 
-    def act() -> Any:
+    def act() -> HttpResponse:
         try:
             barrier.wait()
             return send()

@@ -13,6 +13,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django import test
 from django.core import mail
 from django.db import connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...core.contexts import contextmanager
 from ...core.policy import UNSAFE_METHODS
@@ -45,7 +46,7 @@ def start_rehearsal() -> None:
     test.AsyncClient.request = _rehearse_async  # type: ignore[method-assign,assignment]
 
 
-def _rehearse(client: test.Client, **environ: Any) -> Any:
+def _rehearse(client: test.Client, **environ: Any) -> object:
     first = Attempt(environ.get("REQUEST_METHOD", "GET"))
     if not _is_rehearsed(client, first.method):
         first.response = _send(client, **environ)
@@ -65,7 +66,7 @@ def _rehearse(client: test.Client, **environ: Any) -> Any:
         return _finish(first, send_again)
 
 
-async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
+async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> object:
     first = Attempt(scope.get("method", "GET"))
     if not _is_rehearsed(client, first.method):
         return await _send_async(client, **scope)
@@ -81,7 +82,7 @@ async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
         return await sync_to_async(_finish)(first, send_again)
 
 
-def _may_add_queries(capturing: list[Any]) -> bool:
+def _may_add_queries(capturing: list[BaseDatabaseWrapper]) -> bool:
     return not capturing or os.environ.get("IDEMPOTENCY_REHEARSE", "").lower() == "all"
 
 
@@ -92,14 +93,14 @@ def _is_rehearsed(client: object, method: str) -> bool:
     return method in UNSAFE_METHODS and not isinstance(client, RetrySafetyClient)
 
 
-def _copy_client(client: Any) -> Any:
+def _copy_client[C: (test.Client, test.AsyncClient)](client: C) -> C:
     """Return a client that never gets the cookies of the first response, as if that was lost."""
     duplicate = copy(client)
     duplicate.cookies = deepcopy(client.cookies)
     return duplicate
 
 
-def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
+def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> object:
     """Add the request to the list, and give the test what the first attempt returned or raised."""
     note_reached(first.find_match(), first.method)
     endpoint = first.find_endpoint()
@@ -138,7 +139,7 @@ def _undo_effects() -> Iterator[None]:
         yield
 
 
-def _is_usable(connection: Any) -> bool:
+def _is_usable(connection: BaseDatabaseWrapper) -> bool:
     if connection.connection is None:
         return False
     try:
