@@ -9,8 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from django.db import Error as DatabaseFailure
-from django.http import HttpRequest
-from django.http.response import HttpResponseBase
+from django.http import HttpRequest, HttpResponseBase
 
 from ..claims.base import Claim
 from ..core.headers import CORRECTABLE, REFUSED_BEFORE, REFUSED_IF

@@ -11,7 +11,7 @@ from django.http import HttpRequest
 from ..internals.django.responses import has_been_validated
 
 
-def find_form_errors(request: HttpRequest, context: Any) -> Iterator[bool]:
+def find_form_errors(request: HttpRequest, context: object) -> Iterator[bool]:
     """Yield for each form on a page whether it has errors, if the view has read it from the body and validated it."""
     for value in _members(context):
         for form in (value, *_members(value)):  # A view can pass its forms in a list or a dictionary.
@@ -58,6 +58,6 @@ def _is_deleted(form: Any) -> bool:
     return isinstance(cleaned, Mapping) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
 
 
-def _is_a(kind: Any, value: Any) -> bool:
+def _is_a(kind: type | tuple[type, ...], value: object) -> bool:
     """Do what isinstance() does, but do not evaluate a lazy object, which the template may never need."""
     return issubclass(type(value), kind)

@@ -1,7 +1,7 @@
 """Refuse each request that the ``verify`` of its policy does not accept, and log why."""
 
 import inspect
-from typing import Any
+from collections.abc import Callable
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure
@@ -28,7 +28,7 @@ _NO_MISTAKES = (
 """Errors that a correct ``verify`` may raise."""
 
 
-def require_signature(plan: Plan, request: HttpRequest, view_request: Any) -> None:
+def require_signature(plan: Plan, request: HttpRequest, view_request: object) -> None:
     """Return only if the request may run the view, or get a recorded response.
 
     :param view_request: the request that the view gets.
@@ -49,7 +49,7 @@ def require_signature(plan: Plan, request: HttpRequest, view_request: Any) -> No
         raise InvalidSignature
 
 
-def _verify(plan: Plan, request: Any) -> bool:
+def _verify(plan: Plan, request: object) -> bool:
     verify = plan.policy.verify
     if verify is None:
         return False
@@ -79,7 +79,7 @@ def _explain_result(result: object) -> str:
     return "The verify function did not accept it. Check its secret, and that it uses the exact bytes of request.body."
 
 
-def _explain_error(verify: Any, error: Exception) -> str:
+def _explain_error(verify: Callable[..., object], error: Exception) -> str:
     """The message of the error is left out, because it may quote the secret or the request."""
     if isinstance(error, RawPostDataException):
         return "Its body was consumed before it was verified. Read request.body before request.POST or request.read()."
@@ -88,7 +88,7 @@ def _explain_error(verify: Any, error: Exception) -> str:
     return f"The verify function raised {type(error).__name__}. It must return True, or False for a bad signature."
 
 
-def _takes_one_argument(function: Any) -> bool:
+def _takes_one_argument(function: Callable[..., object]) -> bool:
     try:
         inspect.signature(function, follow_wrapped=False).bind(None)
     except TypeError:

@@ -11,8 +11,7 @@ from inspect import iscoroutinefunction
 from threading import get_ident
 from typing import Protocol
 
-from django.http import HttpRequest
-from django.http.response import HttpResponseBase
+from django.http import HttpRequest, HttpResponseBase
 
 from ..awaiting import to_async
 from ..core.contexts import contextmanager

@@ -9,7 +9,7 @@ from contextlib import suppress
 from gzip import GzipFile
 from math import inf
 from tempfile import SpooledTemporaryFile
-from typing import Any
+from typing import IO, Any
 
 from django.core.handlers.asgi import ASGIRequest
 from django.core.handlers.wsgi import LimitedStream
@@ -35,7 +35,7 @@ def has_broken_off(request: HttpRequest) -> bool:
     return isinstance(stream, LimitedStream) and stream.closed and _is_short_so_far(request, stream)
 
 
-def refuse_partial_form(request: Any) -> None:
+def refuse_partial_form(request: HttpRequest) -> None:
     """:raises MalformedBody: Django has read a form, and has taken a part for the whole."""
     if getattr(request, "_body", None) is not None:
         # An unpacked form can be shorter than Content-Length.
@@ -47,7 +47,7 @@ def refuse_partial_form(request: Any) -> None:
         raise MalformedBody(BROKEN_OFF)
 
 
-def is_cut_off(request: Any) -> bool:
+def is_cut_off(request: HttpRequest) -> bool:
     """Return whether ``request.body`` has only a part of what the client wanted to send."""
     stream: Any = getattr(request, "_stream", None)
     length = read_length(request) or 0
@@ -62,7 +62,7 @@ def is_cut_off(request: Any) -> bool:
     return True
 
 
-def ends_early(request: HttpRequest, stream: Any) -> bool:
+def ends_early(request: HttpRequest, stream: object) -> bool:
     """Return whether the stream ends before the body is complete. This may read on in it."""
     if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
         return measure(stream) < find_least_length(request, stream)
@@ -71,21 +71,21 @@ def ends_early(request: HttpRequest, stream: Any) -> bool:
     return has_ended and _is_short_so_far(request, stream)
 
 
-def measure(file: Any) -> int:
+def measure(file: IO[bytes]) -> int:
     """Return the size of a file, and keep the position in it."""
     place = file.tell()
     file.seek(0, io.SEEK_END)
-    size: int = file.tell()
+    size = file.tell()
     file.seek(place)
     return size
 
 
-def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
+def _is_short_so_far(request: HttpRequest, stream: object) -> bool:
     """Return whether the stream of the server has given less than a complete body."""
     return getattr(stream, "_pos", inf) < find_least_length(request, stream)
 
 
-def find_least_length(request: HttpRequest, stream: Any) -> int:
+def find_least_length(request: HttpRequest, stream: object) -> int:
     """Return how many bytes a complete body has at least. A middleware may have wrapped the stream of Django."""
     length = read_length(request) or 0
     limit = getattr(stream, "limit", None)

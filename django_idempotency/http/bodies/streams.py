@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from tempfile import SpooledTemporaryFile
-from typing import Any
+from typing import IO, Any
 from weakref import finalize
 
 from django.conf import settings
@@ -65,7 +65,7 @@ class _UnreadBody:
         """What was read of a form until it was refused. A second attempt to read it goes on from there."""
 
     @cached_property
-    def file(self) -> Any:
+    def file(self) -> IO[bytes]:
         """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
         file = self._open_file() if self.beginning is None else self.beginning
         before = self._request._stream
@@ -94,18 +94,18 @@ class _UnreadBody:
         self._request.close = partial(_close_both, file, self._request.close)
         return file
 
-    def _open_file(self) -> Any:
+    def _open_file(self) -> IO[bytes]:
         # To Django, 0 means that all bodies go to disk. To Python, it means that none does.
         in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
         is_small = type(self.source) is LimitedStream and self.source.limit <= min(in_memory, _CHUNK)
         return _SmallBody() if is_small else _LargeBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
 
-    def _copy_chunk(self, file: Any, size: int) -> bytes:
+    def _copy_chunk(self, file: IO[bytes], size: int) -> bytes:
         chunk: bytes = self._request.read(size)
         file.write(chunk)
         return chunk
 
-    def _copy_to(self, file: Any) -> None:
+    def _copy_to(self, file: IO[bytes]) -> None:
         try:
             if type(file) is _LargeBody and type(self.source) is LimitedStream and self.beginning is None:
                 refuse_large_form(self._request, self.source.limit, partial(self._copy_chunk, file))
@@ -124,17 +124,17 @@ class _UnreadBody:
     def seekable(self) -> bool:
         return False  # From 6.1 on, Django asks before it reads.
 
-    def read(self, *size: int | None) -> Any:
+    def read(self, *size: int) -> bytes:
         return self.file.read(*size)
 
-    def readline(self, *size: int | None) -> Any:
+    def readline(self, *size: int) -> bytes:
         return self.file.readline(*size)
 
     def close(self) -> None:
         """Leave the file open: only a copy of the request closes this object, and the original needs the file."""
 
 
-def _close_both(file: Any, close_request: Callable[[], None]) -> None:
+def _close_both(file: IO[bytes], close_request: Callable[[], None]) -> None:
     file.close()
     close_request()
 
@@ -162,7 +162,7 @@ def stop_buffering(request: HttpRequest) -> None:
         request._stream = stream.source
 
 
-def peek[T](request: Any, read: Callable[[Any], T]) -> T | None:
+def peek[T](request: Any, read: Callable[[IO[bytes]], T]) -> T | None:
     """Call ``read`` with a file that has the whole body, and leave that to the view. None if the stream is consumed.
 
     :raises UnreadablePostError: a part of the body is missing.
@@ -189,7 +189,7 @@ def peek[T](request: Any, read: Callable[[Any], T]) -> T | None:
     return found
 
 
-def _peek_behind_wrapper[T](kept: Any, read: Callable[[Any], T]) -> T:
+def _peek_behind_wrapper[T](kept: IO[bytes], read: Callable[[IO[bytes]], T]) -> T:
     """Call ``read`` with the copy of the body, and leave the position in it as it is.
 
     A permission may have read it through a wrapper, such as a GzipFile, which cannot be rewound.
@@ -200,7 +200,7 @@ def _peek_behind_wrapper[T](kept: Any, read: Callable[[Any], T]) -> T:
     return found
 
 
-def _has_stand_in(request: Any) -> bool:
+def _has_stand_in(request: HttpRequest) -> bool:
     """Return ``True`` if a middleware has left a large ``request.body`` empty. The REST framework reads the stream."""
     stream = getattr(request, "_stream", None)
     is_kept = isinstance(stream, _SmallBody | SpooledTemporaryFile | io.BufferedRandom)
@@ -209,7 +209,7 @@ def _has_stand_in(request: Any) -> bool:
     return is_kept or not getattr(request, "_read_started", False)
 
 
-def call_and_rewind[T](request: HttpRequest, view_request: Any, function: Callable[..., T], *args: Any) -> T:
+def call_and_rewind[T](request: HttpRequest, view_request: object, function: Callable[..., T], *args: Any) -> T:
     """Call code of the project, which may read the body. The view can read it as if nobody had.
 
     :raises UnreadablePostError: the connection has broken during an earlier read.
@@ -229,7 +229,7 @@ def call_and_rewind[T](request: HttpRequest, view_request: Any, function: Callab
 
 
 @contextmanager
-def preserve_request(request: HttpRequest, view_request: Any) -> Iterator[None]:
+def preserve_request(request: HttpRequest, view_request: object) -> Iterator[None]:
     """Let the code inside read the request. The view gets it as if nobody had, even if that code fails.
 
     :param view_request: the request of another framework around ``request``, or None. It remembers what it has
@@ -272,7 +272,7 @@ def _rewind(request: Any, *, is_parsed: bool) -> None:
         request._read_started = is_parsed or hasattr(request, "_body")
 
 
-def _rewind_own(request: HttpRequest, view_request: Any) -> None:
+def _rewind_own(request: HttpRequest, view_request: object) -> None:
     """Rewind the stream that the REST framework makes of ``request.body``. A parser may have closed it."""
     own = None if view_request is request else getattr(view_request, "_stream", None)
     if isinstance(own, io.BytesIO) and not own.closed:
@@ -285,7 +285,7 @@ class Bookmark:
     The view may go on where earlier code has stopped, such as after the first line, or in a lazy parser of CSV.
     """
 
-    def __init__(self, request: Any, view_request: Any) -> None:
+    def __init__(self, request: Any, view_request: object) -> None:
         self._request, self._view_request = request, view_request
         self._in_uploads: dict[Any, int] = {}
         self._in_streams: list[tuple[Any, int]] = []

@@ -32,7 +32,7 @@ def keep_writes(receiver: Receiver) -> Receiver:
     return wraps(receiver)(partial(_call_and_watch, claim, receiver))
 
 
-def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> Any:
+def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> object:
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
     aliases, writes = [*claim.transactions.blocks], WriteAttempts()
