@@ -47,7 +47,6 @@ from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
 from ..storage.retention import coverage
-from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import (
     find_first_failure,
@@ -141,9 +140,6 @@ class Claim:
 
     is_over = False
     """Whether its transactions have ended."""
-
-    _was_left_open = False
-    """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
 
     silence_limit: float | None = None
     """If this claim has set it, the time after which the database ends a transaction that sends no statement."""
@@ -275,23 +271,15 @@ class Claim:
         self.connection, self.transactions = connection, transactions
         self.guards = ConnectionGuards(connection, transactions, self.row.scope)
 
-    def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
-        """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open.
+    def close_generators(self, error: BaseException | None) -> None:
+        """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
+        close_generators(error, self.handled_by_caller, self._is_anything_open)
 
-        :param phase_block: the block of the phase that has failed, if any. Only what is open inside it counts then.
-        """
-
-        def is_open() -> bool:
-            if phase_block:
-                return phase_block.has_inner()
-            blocks = self.transactions.blocks.values()
-            if blocks:
-                return any(block.has_inner() for block in blocks)
-            # The claim has no block, as between phases, so any open block may be that of a generator.
-            return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
-
-        close_generators(error, self.handled_by_caller, is_open)
-        self._was_left_open = phase_block is not None and is_open()
+    def _is_anything_open(self) -> bool:
+        if blocks := self.transactions.blocks.values():
+            return any(block.has_inner() for block in blocks)
+        # The claim has no block, as between phases, so any open block may be that of a generator.
+        return bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:
         """Make this the current claim, so that operations can find it, and prepare the handler's transaction."""
@@ -312,10 +300,6 @@ class Claim:
     def is_outermost(self) -> bool:
         """Whether no claim of a caller controls the transactions that this one runs in."""
         return self.outer is None or not self.outer.wraps_handler
-
-    def is_within(self, owner_token: UUID | None) -> bool:
-        """Return whether this claim, or that of one of its callers, has this token."""
-        return self.row.owner_token == owner_token or (self.outer is not None and self.outer.is_within(owner_token))
 
     def give_up(self, error: BaseException) -> None:
         """End an attempt that ``error`` has stopped, before or after the key was claimed."""

@@ -515,7 +515,9 @@ def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
     """
     if record.mode is IdempotencyMode.ATOMIC:
         caller = find_current_claim()
-        if caller is not None and caller.is_within(record.owner_token):
+        while caller is not None and caller.row.owner_token != record.owner_token:
+            caller = caller.outer
+        if caller is not None:
             raise ImproperlyConfigured(
                 "A function under @once calls itself with its own key. Look for a receiver of signals that does so."
             )

@@ -38,6 +38,7 @@ from ..core.states import ClaimAnswer, Record, RecordedResponse, State
 from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.django import db
+from ..internals.generators import close_generators
 from ..storage import backlog
 from ..storage.contents import ProgressColumns, write_progress
 from ..storage.standbys import require_replicated
@@ -137,7 +138,10 @@ class PhasedClaim(Claim):
     handled_before_phase: BaseException | None = None
     """The exception in whose ``except`` block the running phase has begun."""
 
-    _driver: Any = None
+    _was_left_open = False
+    """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
+
+    _driver: object = None
     """The connection of the driver when the view began."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
@@ -152,6 +156,11 @@ class PhasedClaim(Claim):
 
     def release(self) -> bool:
         return release_committed(self)
+
+    def close_generators(self, error: BaseException | None) -> None:
+        is_open = self._was_left_open and not self.transactions.blocks
+        close_generators(error, self.handled_by_caller, lambda: is_open or self._is_anything_open())
+        self._was_left_open = False
 
     def end_lease_later(self) -> None:
         is_calling = self.progress is not None and self.progress.open_call is not None
@@ -263,7 +272,7 @@ class PhasedClaim(Claim):
         hit_failpoint("after_commit")
         return response
 
-    def run_in_phase(self, fn: Callable[[], Any]) -> Any:
+    def run_in_phase(self, fn: Callable[[], object]) -> object:
         """Run a function of the project in the open transaction of a phase."""
         with self._other_databases.watch():
             result = awaited(fn())
@@ -331,7 +340,8 @@ class PhasedClaim(Claim):
                 require_commit(connection)
             except BaseException as error:
                 try:
-                    self.close_generators(error, block)
+                    close_generators(error, self.handled_by_caller, block.has_inner)
+                    self._was_left_open = block.has_inner()
                     # If project code is at fault, a retry would fail in the same way, so this is not an outage.
                     has_closed_it = db.was_closed(connection) or bool(block.find_fault())
                 finally:

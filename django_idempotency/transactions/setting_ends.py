@@ -8,15 +8,16 @@ which they must expect that. One that does not set its value again even then cou
 setting therefore lasts until a wrapper leaves the connection, or until the write or block that has brought it fails.
 """
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import TransactionManagementError
 
 from ..internals.django import db
+from ..internals.django.db import Execute
 from ..internals.django.db_patches import save_rows
-from ..internals.psycopg import as_text
+from ..internals.psycopg import Params, as_text
 from .local_settings import Values, find_changed, may_change, read_values, write_values
 from .own_sql import execute_unwrapped
 from .state import is_busy
@@ -28,13 +29,11 @@ _SAVEPOINT = "idempotency_settings"
 _SOME_READ = "SELECT 1"
 _SOME_WRITE = "UPDATE pg_catalog.pg_settings SET setting = setting WHERE false"
 
-Execute = Callable[..., Any]
-
 
 class SettingEnds:
     """Follows the local settings of one connection to PostgreSQL, from the start of a handler."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
         self._depth = db.count_blocks(connection)
         self._is_in_wrappers = False
@@ -53,12 +52,12 @@ class SettingEnds:
         """Return whether a statement outside any block must pass ``execute``. Without wrappers, none does."""
         return bool(self._lasting) or db.has_other_wrappers(self._connection)
 
-    def execute(self, execute: Execute, sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+    def execute(self, execute: db.Execute, sql: object, params: Params, many: bool, context: dict[str, Any]) -> object:
         connection = self._connection
         if self._lasting:
             self._end_lasting()
         text = as_text(sql, connection)
-        params = list(params) if many and may_change(text) else params  # An iterator can be read only once.
+        params = list(params or ()) if many and may_change(text) else params  # An iterator can be read only once.
         own = set() if self._is_in_wrappers else self._find_names(text, params, many)
         if self._is_in_block():
             self._note(own, self._replaced)
@@ -79,7 +78,7 @@ class SettingEnds:
             if not text.startswith("SAVEPOINT "):  # It begins a block, whose rollback would bring the settings back.
                 self.end(has_failed=has_failed)
 
-    def note_set_config(self, params: Any) -> None:
+    def note_set_config(self, params: Params) -> None:
         """For ``callproc()``, which passes no execute wrapper."""
         if self._is_in_block():
             self._note(self._find_names("SELECT set_config(%s, %s, %s)", params, many=False), self._replaced)
@@ -100,12 +99,12 @@ class SettingEnds:
     def _can_send(self) -> bool:
         return not db.cannot_commit(self._connection) and not is_busy(self._connection)
 
-    def _find_names(self, text: str, params: Any, many: bool) -> set[str]:
+    def _find_names(self, text: str, params: Params, many: bool) -> set[str]:
         names: set[str] = set()
         if not may_change(text):
             return names
         try:
-            for each in params if many else [params]:
+            for each in (params or ()) if many else [params]:
                 names.update(find_changed(self._connection, text, each))
         except TransactionManagementError:
             if self._is_in_block():  # Elsewhere, a set_config() that cannot be read stays, as the view's own does.
@@ -118,10 +117,12 @@ class SettingEnds:
 
     # What wrappers add.
 
-    def _watch(self, execute: Execute, sql: Any, params: Any, many: bool, context: Any, *, own: set[str]) -> Any:
+    def _watch(
+        self, execute: db.Execute, sql: object, params: Params, many: bool, context: dict[str, Any], *, own: set[str]
+    ) -> object:
         text = as_text(sql, self._connection)
         if may_change(text):
-            params = list(params) if many else params
+            params = list(params or ()) if many else params
             self._note(self._find_names(text, params, many) - own, self._added)
         return execute(sql, params, many, context)
 

@@ -188,3 +188,11 @@ def test_a_statement_can_pass_chosen_wrappers_alone(connection):
     with connection.execute_wrapper(partial(note, "installed")):
         db.execute_through(connection, [partial(note, "outer"), partial(note, "inner")], "SELECT 1")
     assert seen == [("inner", (1,)), ("outer", None)]
+
+
+@pytest.mark.skipif(connections["default"].vendor != "mysql", reason="needs MariaDB or MySQL")
+def test_a_connection_to_mysql_tells_its_server_and_its_isolation_level(connection):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT version()")
+        assert db.is_mariadb(connection) == ("MariaDB" in cursor.fetchone()[0])
+    assert db.configured_isolation(connection) == "read committed"
