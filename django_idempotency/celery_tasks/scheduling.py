@@ -6,8 +6,8 @@ once, in the public schema, and serves all tenants.
 
 import sys
 from collections.abc import Callable
-from typing import Any
 
+from celery.beat import Scheduler
 from django.utils.module_loading import import_string
 
 from ..conf import current
@@ -17,7 +17,7 @@ from ..schedules import beat_schedule
 _PREFIX = "django_idempotency.tasks."
 
 
-def add_jobs(make_scheduler: Callable[..., Any]) -> Any:
+def add_jobs(make_scheduler: Callable[..., Scheduler]) -> Scheduler:
     """Put the jobs into ``app.conf.beat_schedule``, and return a scheduler that has read it."""
     preview = make_scheduler(lazy=True)  # It reads no schedule.
     schedule = preview.app.conf.beat_schedule

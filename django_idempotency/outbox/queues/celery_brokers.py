@@ -12,6 +12,8 @@ listens, and one with a ``countdown`` for a quorum queue without its binding, be
 from contextlib import suppress
 from typing import Any
 
+from celery import Celery
+
 from ...internals import celery
 from ..errors import BrokerUnreachable, MayBeSent, Unroutable
 from . import celery_messages
@@ -23,7 +25,7 @@ _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_T
 _AMQP = {"confirm_publish": True, "read_timeout": _SOCKET_TIMEOUT, "write_timeout": _SOCKET_TIMEOUT}
 
 
-def publish(app: Any, publications: list[dict[str, Any]], producers: Producers) -> None:
+def publish(app: Celery, publications: list[dict[str, Any]], producers: Producers) -> None:
     was_connected = app in producers
     if not was_connected:
         producers[app] = _connect(app)
@@ -38,7 +40,7 @@ def publish(app: Any, publications: list[dict[str, Any]], producers: Producers) 
         publish(app, publications, producers)
 
 
-def require_connection(app: Any, producers: Producers) -> None:
+def require_connection(app: Celery, producers: Producers) -> None:
     """Connect, or check that the broker has not closed an idle connection. A message on that would be in doubt."""
     if app in producers:
         try:
@@ -49,7 +51,7 @@ def require_connection(app: Any, producers: Producers) -> None:
         producers[app] = _connect(app)
 
 
-def publish_once(app: Any, publications: list[dict[str, Any]], producers: Producers) -> None:
+def publish_once(app: Celery, publications: list[dict[str, Any]], producers: Producers) -> None:
     """Publish a task, and then its events.
 
     :raises MayBeSent: the broker may have the task. After any other error, it does not.
@@ -73,18 +75,18 @@ def publish_once(app: Any, publications: list[dict[str, Any]], producers: Produc
             publish(app, events, producers)
 
 
-def publish_copy(app: Any, publication: dict[str, Any], mark: str, producers: Producers) -> None:
+def publish_copy(app: Celery, publication: dict[str, Any], mark: str, producers: Producers) -> None:
     publish(app, [celery_messages.mark_as_copy(publication, mark)], producers)
 
 
-def require_short_queue(app: Any, publication: dict[str, Any], _producers: Producers) -> None:
+def require_short_queue(app: Celery, publication: dict[str, Any], _producers: Producers) -> None:
     producer = _connect(app)  # A connection that was idle may be closed.
     with producer.connection:
         if not celery_messages.is_queue_short(producer, publication):
             raise LookupError("The message may still be in its queue.")
 
 
-def _connect(app: Any) -> Any:
+def _connect(app: Celery) -> Any:
     """Return a producer on a new connection. Those of Celery's pool may lack confirmations and time limits."""
     connection = app.connection_for_write()
     connection.transport_options.update({"amqp": _AMQP, "redis": _REDIS}.get(connection.transport.driver_type, {}))

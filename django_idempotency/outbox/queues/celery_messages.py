@@ -5,10 +5,12 @@ So routers and receivers of signals run in the request, whose trace, user or ten
 
 import time
 from collections import deque
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from celery import Celery, Task
 from kombu import serialization
 
 from ...internals import celery
@@ -33,7 +35,7 @@ _declared: WeakKeyDictionary[Any, deque[Any]] = WeakKeyDictionary()
 """The latest queues that each producer has declared. kombu knows them too, but to ask takes longer than publishing."""
 
 
-def may_capture_before_commit(task: Any) -> bool:
+def may_capture_before_commit(task: Task) -> bool:
     """Return ``False`` if an override could take a lock or send by itself, which a rollback would not undo."""
     apply_async = task.apply_async
     if apply_async == getattr(task, "send_or_keep_back", None):  # IdempotentTask passes the call on to its class.
@@ -47,7 +49,12 @@ def may_capture_before_commit(task: Any) -> bool:
 
 
 def capture(
-    task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any], *, apply_async: Any = None
+    task: Task,
+    args: Sequence[object],
+    kwargs: dict[str, Any],
+    options: dict[str, Any],
+    *,
+    apply_async: Callable[..., object] | None = None,
 ) -> list[Publication]:
     """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
     recorder = celery.RecordingProducer(task)
@@ -55,7 +62,7 @@ def capture(
     return [serialize(task.app, each) for each in recorder.published]
 
 
-def serialize(app: Any, arguments: dict[str, Any]) -> Publication:
+def serialize(app: Celery, arguments: dict[str, Any]) -> Publication:
     stored = {name: value for name, value in arguments.items() if name not in ("retry", "retry_policy")}
     encoded = serialization.dumps(stored["body"], stored.pop("serializer"))  # type: ignore[no-untyped-call]
     stored["content_type"], stored["content_encoding"], stored["body"] = encoded
