@@ -26,9 +26,13 @@ from django_q.models import OrmQ  # noqa: E402
 from django_idempotency.http import idempotent_view  # noqa: E402
 from django_idempotency.models import StagedTask  # noqa: E402
 from django_idempotency.operations import operation  # noqa: E402
-from django_idempotency.outbox.sending_staged import send_due  # noqa: E402
 
 from .ways import OTHERS, STARTS, WAITS  # noqa: E402
+
+try:
+    from django_idempotency.outbox.sending_staged import send_due
+except ModuleNotFoundError:  # This file also runs with the package of 3.0.0.
+    from django_idempotency.outbox.sending import send_due
 
 WAYS = STARTS | WAITS | OTHERS
 LINK = Path(settings.GIVEN["link"])
