@@ -116,6 +116,8 @@ def sent_at_once(case):
 def early_error_views(case):
     if case.is_transactional and case.escapes and case.catcher:
         yield from added(["process_exception", "handler400", "handler403", "handler404"], ("run", "message", *LASTING))
+        if case.middleware_catches() and case.project.middleware_answer == "page":
+            yield "added", "run", "process_template_response"
 
 
 def repeated_exception_hooks(case):
