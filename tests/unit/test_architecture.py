@@ -2,6 +2,7 @@
 
 import ast
 import re
+from graphlib import TopologicalSorter
 
 import pytest
 
@@ -44,3 +45,21 @@ def test_the_tests_that_the_page_names_exist():
     names = re.findall(r"`(test_\w+)`", PAGE)
     assert names
     assert [name for name in names if f"def {name}(" not in tests] == []
+
+
+def test_the_imports_have_no_circle():
+    """Lazy imports and those inside functions count too."""
+    package = ROOT / "django_idempotency"
+    modules = {path.relative_to(package).with_suffix("").parts: path for path in package.rglob("*.py")}
+    imported = {name: set(find_imported(name, path, modules)) for name, path in modules.items()}
+    assert sum(map(len, imported.values())) > 1000
+    TopologicalSorter(imported).prepare()
+
+
+def find_imported(name, path, modules):
+    for node in ast.walk(ast.parse(path.read_bytes())):
+        if isinstance(node, ast.ImportFrom) and node.level:
+            source = (*name[: -node.level], *(node.module.split(".") if node.module else ()))
+            for alias in node.names:
+                named = [(*source, alias.name), (*source, alias.name, "__init__"), source, (*source, "__init__")]
+                yield next(each for each in named if each in modules)
