@@ -37,12 +37,10 @@ from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import WITHOUT_KEY
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
-from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.asgiref import shield_coroutines
 from ..internals.django import db
 from ..internals.django.db import within_test_case
-from ..internals.generators import close_generators
 from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
@@ -62,9 +60,11 @@ from ..transactions.guards import ConnectionGuards
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
-from . import renewal
 from .failures import TransactionHealth
+lazy from ..core.wording import spell_duration
+lazy from ..internals.generators import close_generators
 lazy from ..storage.dialects import Now
+lazy from . import renewal
 
 logger = logging.getLogger("django_idempotency")
 

@@ -46,7 +46,6 @@ from ..storage import store_for
 from ..storage.contents import write_request_line
 from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
-from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
 from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections, replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
@@ -62,6 +61,7 @@ lazy from ..operations.phased import PhasedClaim
 lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
 lazy from ..storage.mismatches import count_mismatch
+lazy from ..storage.schema import explain_schema, is_missing
 lazy from .at_most_once import AtMostOnceClaim
 lazy from .leased import LeasedClaim
 

@@ -18,10 +18,10 @@ from ..internals.django import db
 from ..internals.django.db import Execute
 from ..internals.django.db_patches import save_rows
 from ..internals.psycopg import Params, as_text
-from .local_settings import Values, find_changed, may_change, read_values, write_values
 from .own_sql import execute_unwrapped
 from .state import is_busy
 from .statements import may_write
+lazy from .local_settings import Values, find_changed, may_change, read_values, write_values
 
 _SAVEPOINT = "idempotency_settings"
 

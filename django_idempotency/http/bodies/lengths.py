@@ -11,9 +11,9 @@ from math import inf
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any
 
-from django.core.handlers.asgi import ASGIRequest
 from django.core.handlers.wsgi import LimitedStream
 from django.http import HttpRequest
+lazy from django.core.handlers.asgi import ASGIRequest
 
 from ...core.errors import MalformedBody
 from ...core.fingerprint import FORM, MULTIPART, is_json

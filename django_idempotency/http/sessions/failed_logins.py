@@ -19,7 +19,7 @@ from django.db import Error as DatabaseFailure
 from ...claims.base import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
 from ...internals.django.signals import Receiver
-from ...transactions.watching import WriteAttempts, watch_connections
+lazy from ...transactions.watching import WriteAttempts, watch_connections
 
 logger = logging.getLogger("django_idempotency")
 
