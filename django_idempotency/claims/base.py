@@ -60,7 +60,7 @@ from ..transactions.guards import ConnectionGuards
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
-from .failures import TransactionHealth
+from .failures import Action, TransactionHealth
 lazy from ..core.wording import spell_duration
 lazy from ..internals.generators import close_generators
 lazy from ..storage.dialects import Now
@@ -84,6 +84,7 @@ class HandlerResult(NamedTuple):
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
     :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
+    :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
     """
 
     status: int
@@ -94,6 +95,7 @@ class HandlerResult(NamedTuple):
     may_have_saved: bool = False
     is_refusal: bool = False
     is_stream: bool = False
+    action_without_writes: Callable[[], Action] | None = None
 
 
 class Reporter(NamedTuple):

@@ -41,6 +41,7 @@ from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of, is_of_function
 from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..failpoints import hit_failpoint
+from ..keys import from_form
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.contents import write_request_line
@@ -326,7 +327,9 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> Clai
     for _ in range(ceil(wait / _POLL_INTERVAL)):
         if answer.record is None or not _is_running(answer.record):
             break
-        _check_running(answer.record, attempt, request)
+        # The request of a form may end provisionally, as when a click on "Order" has made a field lose the focus.
+        if answer.record.mode is not IdempotencyMode.LEASED or attempt.policy.key is not from_form:
+            _check_running(answer.record, attempt, request)
         sleep(_POLL_INTERVAL)
         answer = attempt.try_claim()
     return answer

@@ -6,6 +6,7 @@ changes in them. A project's middleware that saves these outdated copies overwri
 """
 
 from contextlib import AbstractContextManager, nullcontext, suppress
+from copy import deepcopy
 from typing import Any
 
 from django.conf import settings
@@ -40,6 +41,7 @@ class SessionKeeper:
         self._original: Any = None
         """The session as the handler got it. None before the handler, and once ``keep_login`` has dealt with it."""
         self._original_key: str | None = None
+        self._original_data: dict[str, object] | None = None
 
     @property
     def _session(self) -> Any:
@@ -52,6 +54,21 @@ class SessionKeeper:
         else:
             self._skip_saving()
             self._skip_saving_if_rolled_back()  # Claiming may have rolled back, as when a partition was missing.
+
+    def remember_data(self) -> None:
+        """Call this before the view, if its changes must be told from those of a middleware, such as a timestamp."""
+        session = self._session
+        if isinstance(session, SessionBase) and _may_be_changed(session):
+            with suppress(TypeError):  # A value cannot be copied. The session then counts as changed.
+                self._original_data = deepcopy(dict(session.items()))
+
+    def is_changed_by_view(self) -> bool:
+        session = self._session
+        if session is not self._original or not isinstance(session, SessionBase):
+            return True
+        if session.session_key != self._original_key:
+            return True
+        return _may_be_changed(session) and dict(session.items()) != self._original_data
 
     def after_commit(self, status: int) -> None:
         self.keep_login(has_failed=status >= 500)
