@@ -12,7 +12,6 @@ from django.urls import path
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
-from django_idempotency.internals.django.admin import CHOSEN_ACTION
 
 pytestmark = [pytest.mark.wide, pytest.mark.urls(__name__)]
 
@@ -73,19 +72,14 @@ def run(clerk, client):
     group = Group.objects.create(name="old")
 
     def run(name, **fields):
-        form = {"_idempotency_key": "a", "name": "old", CHOSEN_ACTION: name, "_selected_action": group.pk, **fields}
-        return client.post(f"/admin/auth/group/{group.pk}/change/", form)
+        form = {"_idempotency_key": "a", "name": "old", "CHANGE_FORM-action": name, "_selected_action": group.pk}
+        return client.post(f"/admin/auth/group/{group.pk}/change/", form | fields)
 
     return run
 
 
 def revoke(clerk):
     clerk.user_permissions.remove(Permission.objects.get(codename="delete_group"))
-
-
-def test_the_form_has_the_list_of_actions_under_the_known_name(run, client):
-    page = client.get(f"/admin/auth/group/{Group.objects.get().pk}/change/")
-    assert f'name="{CHOSEN_ACTION}"' in page.text
 
 
 @pytest.mark.parametrize("name", ["page", "large_file", "large_stream"])

@@ -86,7 +86,16 @@ def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, policy, seconds
     assert sum(pauses) == pytest.approx(seconds)
 
 
-def test_a_second_click_with_other_fields_is_refused_without_waiting(first_click):
-    with first_click(), patch.object(claim_or_replay, "sleep") as sleep:
+@pytest.mark.parametrize(("first", "second"), [(302, 422), (200, 200)])
+def test_a_form_with_other_fields_waits_because_the_first_may_only_be_validated(first_click, first, second):
+    with first_click(first) as finish, patch.object(claim_or_replay, "sleep", finish):
+        assert click(amount=2).status_code == second
+
+
+def test_a_request_with_other_fields_that_is_no_form_is_refused_without_waiting(first_click):
+    with (
+        first_click(key=from_body("_idempotency_key"), duplicates_wait=True),
+        patch.object(claim_or_replay, "sleep") as sleep,
+    ):
         assert click(amount=2).status_code == 422
     sleep.assert_not_called()
