@@ -6,6 +6,8 @@ from unittest.mock import Mock
 import pytest
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connections, transaction
+from django.db.utils import ConnectionHandler
+from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.internals.django import db, db_patches
 
@@ -58,3 +60,12 @@ def test_a_failed_write_is_reported_after_it_has_marked_the_transaction(connecti
         write()
     assert seen == [(raised.value, True, 1)]
     assert connection.rollback_exc is raised.value
+
+
+def test_sqlite_reads_its_mode_from_the_connection_at_each_begin(django_db_blocker):
+    entries = {"default": {}, "lite": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+    lite = ConnectionHandler(entries)["lite"]
+    with django_db_blocker.unblock(), db.beginning_as_writer(lite), CaptureQueriesContext(lite) as queries:
+        lite.set_autocommit(False, force_begin_transaction_with_broken_autocommit=True)
+    lite.connection.close()
+    assert ([each["sql"] for each in queries], lite.transaction_mode) == (["BEGIN IMMEDIATE"], None)
