@@ -58,7 +58,7 @@ class SettingEnds:
             self._end_lasting()
         text = as_text(sql, connection)
         params = list(params or ()) if many and may_change(text) else params  # An iterator can be read only once.
-        own = set() if self._is_in_wrappers else self._find_names(text, params, many)
+        own = set() if self._is_in_wrappers else self._find_names(sql, params, many)
         if self._is_in_block():
             self._note(own, self._replaced)
         if self._is_in_wrappers or db.has_other_wrappers(connection):
@@ -99,13 +99,13 @@ class SettingEnds:
     def _can_send(self) -> bool:
         return not db.cannot_commit(self._connection) and not is_busy(self._connection)
 
-    def _find_names(self, text: str, params: Params, many: bool) -> set[str]:
+    def _find_names(self, sql: object, params: Params, many: bool) -> set[str]:
         names: set[str] = set()
-        if not may_change(text):
+        if not may_change(as_text(sql, self._connection)):
             return names
         try:
             for each in (params or ()) if many else [params]:
-                names.update(find_changed(self._connection, text, each))
+                names.update(find_changed(self._connection, sql, each))
         except TransactionManagementError:
             if self._is_in_block():  # Elsewhere, a set_config() that cannot be read stays, as the view's own does.
                 raise
@@ -123,7 +123,7 @@ class SettingEnds:
         text = as_text(sql, self._connection)
         if may_change(text):
             params = list(params or ()) if many else params
-            self._note(self._find_names(text, params, many) - own, self._added)
+            self._note(self._find_names(sql, params, many) - own, self._added)
         return execute(sql, params, many, context)
 
     def _sort_added(self, text: str) -> None:

@@ -20,7 +20,7 @@ from django_idempotency.internals.django import db
 from django_idempotency.internals.django.db_patches import Patches
 from django_idempotency.internals.django.db_requests import find_wrapped, has_opted_out
 from django_idempotency.internals.generators import close_generators
-from django_idempotency.internals.psycopg import is_in_own_block
+from django_idempotency.internals.psycopg import is_in_own_block, keep_second_result
 
 pytestmark = pytest.mark.wide
 postgres_only = pytest.mark.skipif(connections["default"].vendor != "postgresql", reason="needs psycopg")
@@ -196,3 +196,11 @@ def test_a_connection_to_mysql_tells_its_server_and_its_isolation_level(connecti
         cursor.execute("SELECT version()")
         assert db.is_mariadb(connection) == ("MariaDB" in cursor.fetchone()[0])
     assert db.configured_isolation(connection) == "read committed"
+
+
+@postgres_only
+def test_a_cursor_keeps_only_its_second_result(connection):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1; SELECT 2; SELECT 3")
+        keep_second_result(cursor)
+        assert [each.fetchall() for each in cursor.set_result(0).results()] == [[(2,)]]

@@ -15,6 +15,7 @@ DATABASE_PATHS = (
     "tests/acceptance/scenarios/transactions/test_kept_writes.py",
     "tests/acceptance/scenarios/transactions/test_like_autocommit.py",
     "tests/acceptance/scenarios/transactions/test_claim_transaction.py",
+    "tests/acceptance/scenarios/transactions/test_psycopg_features.py",
     "tests/acceptance/scenarios/transactions/test_wrapper_settings.py",
     "tests/integration/claims",
     "tests/integration/recovery",
