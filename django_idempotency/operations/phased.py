@@ -13,7 +13,6 @@ from uuid import UUID, uuid5
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.utils.module_loading import autodiscover_modules
 
 from ..awaiting import awaited
 from ..claims.base import Claim, HandlerResult, is_rolled_back
@@ -51,6 +50,7 @@ from ..transactions.silent_rollbacks import mark_beginning
 from ..transactions.state import has_lost_connection, is_autocommit_off
 from ..transactions.writes import Writes
 from .definitions import Definition, registry
+from .discovery import find_definition
 from .hold_reasons import (
     LostConnection,
     MisusedOperation,
@@ -171,9 +171,7 @@ class PhasedClaim(Claim):
         """:raises Held: for example, because a call would be sent again and could have a second effect."""
         if record.progress is None:
             return
-        if record.progress.operation not in registry:  # The view may import it only when it runs.
-            autodiscover_modules("operations")
-        definition = registry.get(record.progress.operation)
+        definition = find_definition(record.progress.operation)
         if definition is None:
             raise Held
         if record.needs_review:

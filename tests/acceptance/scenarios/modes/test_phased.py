@@ -14,7 +14,7 @@ from rest_framework.views import exception_handler
 from django_idempotency import BodyCodec, IdempotencyMode
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.operations import Declined, MisusedOperation, derive_key, operation, phased as operation_claim
+from django_idempotency.operations import Declined, MisusedOperation, derive_key, discovery, operation
 from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
@@ -361,7 +361,7 @@ def test_a_fresh_worker_imports_the_operation_that_it_must_resume(site, monkeypa
     put_up(site, viewset, lambda call: Reply(called().status))
     assert site.send().status_code == 503
     modules = {"operations": {name: registry.pop(name)}}
-    monkeypatch.setattr(operation_claim, "autodiscover_modules", lambda module: registry.update(modules[module]))
+    monkeypatch.setattr(discovery, "autodiscover_modules", lambda module: registry.update(modules[module]))
     assert site.send().status_code == 201
 
 
