@@ -1,6 +1,7 @@
 """Refuse each request that the ``verify`` of its policy does not accept, and log why."""
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
@@ -90,7 +91,7 @@ def _explain_error(verify: Callable[..., object], error: Exception) -> str:
 
 def _takes_one_argument(function: Callable[..., object]) -> bool:
     try:
-        inspect.signature(function, follow_wrapped=False).bind(None)
+        inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF).bind(None)
     except TypeError:
         return False
     except ValueError:
