@@ -9,7 +9,6 @@ import sys
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import reduce
-from threading import Thread
 from time import monotonic
 from typing import Any
 from urllib.parse import unquote
@@ -29,6 +28,7 @@ from ..core.policy import ResolvedPolicy
 from ..core.processes import per_process
 from ..core.request_outcomes import MARK, mark_of
 from ..core.scope import endpoint_of, is_of_function
+from ..core.threads import start_thread
 from ..internals.django.querysets import read_uncached
 from ..internals.django.testing import within_test_environment
 from ..models import IdempotencyKey, OutcomeCount
@@ -59,7 +59,7 @@ class _Names:
         elif monotonic() >= self._next_look and not _is_in_memory(self._alias):
             self._next_look = monotonic() + SECONDS_BETWEEN_LOOKS
             with suppress(RuntimeError):  # The process may have no thread left.
-                Thread(target=self._look_in_background, name="idempotency-names", daemon=True).start()
+                start_thread("names", self._look_in_background)
         return (self._missing or set()) - self.served
 
     def _look_in_request(self) -> None:

@@ -7,6 +7,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context
 from copy import copy
 from dataclasses import dataclass, field, replace
 from multiprocessing import Pipe, get_context
@@ -111,7 +112,7 @@ def send_in_threads(send: Send, count: int) -> list[HttpResponse]:
             connections.close_all()
 
     with ThreadPoolExecutor(count) as pool:
-        futures = [pool.submit(act) for _ in range(count)]
+        futures = [pool.submit(Context().run, act) for _ in range(count)]  # A thread may inherit ours.
         return [future.result() for future in futures]
 
 
