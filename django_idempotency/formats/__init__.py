@@ -34,4 +34,6 @@ Today's code writes format 11, which adds:
 - A response may have the note ``:outside``. Format 10 ignores it, so the code around the view can change the replay.
 - The response to a form may have the note ``:provisional``. Format 10 takes it for a refusal that may be corrected.
 - A fingerprint covers the headers of Precognition, so the retry of an older request that had them gets 422.
+- A deferred message may be a task of ``django.tasks``, and a staged one with options of its backend has a kind of its
+  own. Format 10 cannot read these, and leaves them unsent.
 """

@@ -7,7 +7,8 @@ import sys
 
 from django.db import connections
 
-from ..claims.base import find_current_claim
+from ..claims.base import Claim, find_current_claim
+from ..claims.queue_calls import sender_of_task
 from ..core.scope import is_of_function
 from ..core.states import IdempotencyMode
 from ..transactions.on_commit import is_in_hook
@@ -29,10 +30,10 @@ def is_covered(mode: IdempotencyMode) -> bool:
         return False
     # Another thread may have a copy of the context, but has its own connection.
     is_same_thread = connections[claim.store.alias] is claim.connection
-    return is_same_thread and not is_in_hook.get() and not _is_in_eager_task()
+    return is_same_thread and not is_in_hook.get() and not _is_in_eager_task(claim)
 
 
-def _is_in_eager_task() -> bool:
+def _is_in_eager_task(claim: Claim) -> bool:
     """In production, a worker would send the request, and need a key."""
     task = getattr(sys.modules.get("celery"), "current_task", None)
-    return bool(task and task.request.is_eager)
+    return sender_of_task.get() is claim or bool(task and task.request.is_eager)

@@ -1,4 +1,4 @@
-"""Messages of Huey, Django Q, django-rq and Dramatiq are deferred. Each queue has its real worker."""
+"""Messages of Huey, Django Q, django-rq, Dramatiq and django-tasks-redis are deferred. Each has its real worker."""
 
 import pickle
 import time
@@ -18,6 +18,7 @@ pytestmark = pytest.mark.thorough
 ON_REDIS = ["huey", "q", "rq", "dramatiq"]
 STARTS = [
     *ON_REDIS,
+    *("tasks-redis", "tasks-redis async", "tasks-redis quick worker"),
     *("django-huey", "huey scheduled", "huey pipeline", "huey django.tasks"),
     *("q cached", "q group", "q chain", "q iter"),
     *("rq scheduled", "rq many", "rq unique", "rq unless queued", "rq in block"),
@@ -27,7 +28,7 @@ STARTS = [
 ]
 WAITS = [
     *("huey get", "huey by id", "huey poll", "huey asyncio", "huey as_completed", "huey pipeline's end", "huey chord"),
-    "huey django.tasks refresh",
+    *("huey django.tasks refresh", "tasks-redis refresh"),
     *("q result", "q result by name", "q fetch", "q result_group", "q fetch_group", "q count_group"),
     *("q cached result", "q cached fetch", "q cached result_group", "q cached fetch_group", "q cached count_group"),
     *("q result of iter", "q result of chain"),
@@ -73,7 +74,7 @@ def test_a_job_of_django_rq_waits_for_the_commit_even_before_any_write(shop, ord
 
 
 @pytest.mark.parametrize("mode", ["leased", "phased"])
-@pytest.mark.parametrize("way", ON_REDIS)
+@pytest.mark.parametrize("way", [*ON_REDIS, "tasks-redis"])
 def test_a_task_waits_for_the_commit_in_the_other_modes_with_a_transaction(shop, way, mode, order):
     failed = uuid4().hex
     assert shop.post(way, failed, mode=mode, fails=True)["status"] == 500
@@ -83,7 +84,7 @@ def test_a_task_waits_for_the_commit_in_the_other_modes_with_a_transaction(shop,
 
 
 @pytest.mark.parametrize("in_hook", [False, True], ids=["in the view", "in a hook"])
-@pytest.mark.parametrize("way", ON_REDIS)
+@pytest.mark.parametrize("way", [*ON_REDIS, "tasks-redis"])
 def test_a_sweep_sends_the_task_after_an_outage_at_the_commit(shop, way, in_hook, order):
     try:
         assert shop.post(way, order, in_hook=in_hook, outage=True)["status"] == 201
@@ -102,7 +103,7 @@ def test_a_view_that_waits_for_its_task_gets_the_result(shop, way, order):
 
 
 @pytest.mark.parametrize("mode", ["atomic", "at_most_once"])
-@pytest.mark.parametrize("way", ON_REDIS)
+@pytest.mark.parametrize("way", [*ON_REDIS, "tasks-redis"])
 def test_a_refusal_is_recorded_after_a_task_that_has_gone_out_at_once(shop, way, mode, order):
     first, retry = (shop.post(way, order, mode=mode, writes=False, status=400) for _ in range(2))
     assert first["result"] is not None
@@ -218,3 +219,58 @@ def test_a_sweeper_of_the_latest_release_sends_a_new_message(shop, way, order):
     assert shop.call("sweep", released=True) == {"tasks_sent": 1}
     shop.call("sweep")
     assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])
+
+
+def test_a_sweeper_of_the_latest_release_keeps_a_task_of_django_that_it_cannot_read(shop, order):
+    leave_unsent(shop, "tasks-redis", order)
+    assert shop.call("sweep", released=True) == {"tasks_kept": 1}
+    assert shop.call("sweep") == {"tasks_sent": 1}
+    assert (shop.find_runs("tasks-redis", order), shop.call("list_rows")) == (["row"], [])
+
+
+@pytest.mark.parametrize(
+    ("killed", "failpoint", "runs", "rows"),
+    [
+        ("request", "before_seal", ["row"], []),
+        ("request", "before_hooks", ["row"], []),
+        ("request", "before_sent", [], ["celery-taken"]),
+        ("request", "after_sent", ["row"], ["celery-taken"]),
+        ("request", "after_commit", ["row"], []),
+        ("sweeper", "before_sent", [], ["celery-taken"]),
+        ("sweeper", "after_sent", ["row"], ["celery-taken"]),
+    ],
+)
+def test_after_a_kill_a_task_of_django_runs_once_or_waits_for_a_person(shop, order, killed, failpoint, runs, rows):
+    try:
+        if killed == "request":
+            shop.kill_in(failpoint, "post", "tasks-redis", order)
+        else:
+            leave_unsent(shop, "tasks-redis", order)
+            shop.kill_in(failpoint, "sweep")
+        assert shop.post("tasks-redis", order)["status"] == 201
+        for _ in range(2):
+            shop.call("sweep")
+        assert (shop.find_runs("tasks-redis", order), shop.call("list_rows")) == (runs, rows)
+    finally:
+        shop.call("forget_rows")
+
+
+@pytest.mark.parametrize("way", ["rq status", "rq own id"])
+def test_a_view_can_poll_its_job_if_threads_inherit_the_context(shop, way, order):
+    answer = shop.post_with_inheriting_threads(way, order)
+    assert answer == {"result": {"status": 201, "replayed": False, "result": order}}
+
+
+@pytest.mark.parametrize(
+    ("way", "fact"),
+    [
+        ("rq unique without id", "job_id"),
+        ("rq scheduled unique without id", "job_id"),
+        ("rq unique dependent", "dependencies"),
+        ("rq many with one id", "more than once"),
+        ("rq many with a bad ttl", "ttl"),
+    ],
+)
+def test_options_that_rq_refuses_raise_its_error_at_the_call(shop, way, fact, order):
+    assert fact in shop.post(way, order)["result"]
+    assert (shop.find_runs("rq", order), shop.call("list_rows")) == ([], [])

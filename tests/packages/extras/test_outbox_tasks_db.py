@@ -7,8 +7,10 @@ import pytest
 from django.contrib import admin
 from django.db import connection, transaction
 from django.db.backends.signals import connection_created
+from django.http import HttpResponse
 from django.utils import timezone
 
+from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import sending_staged, stage
 from django_idempotency.outbox.queues import django_tasks
@@ -73,3 +75,15 @@ def test_an_unknown_backend_with_a_database_reuses_the_connection_of_its_thread(
         stage(receipt, order)
     assert queued.count() == 20
     assert len(opened) < 10  # It is one, unless a busy machine pauses between two tasks.
+
+
+@pytest.mark.parametrize("status", [201, 500])
+def test_a_task_in_the_database_of_the_key_is_written_at_the_call(queued, rf, status):
+    @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
+    def view(request):
+        for order in (1, 2):
+            receipt.enqueue(order)
+        return HttpResponse(queued.count(), status=status)
+
+    assert view(rf.post("/", headers={"Idempotency-Key": "k" * 32})).content == b"2"
+    assert queued.count() == (2 if status == 201 else 0)

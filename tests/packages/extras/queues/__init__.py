@@ -1,1 +1,1 @@
-"""A project with Huey, Django Q, django-rq and Dramatiq. They read their settings once, so it has its own processes."""
+"""A project with the queues other than Celery. They read their settings once, so it has its own processes."""

@@ -15,6 +15,7 @@ INSTALLED_APPS = [
     "django_huey",
     "django_q",
     "django_rq",
+    "django_tasks_redis",
     __package__,
 ]
 DATABASES = {"default": GIVEN["database"], "other": {**GIVEN["database"]}}
@@ -25,4 +26,7 @@ DJANGO_HUEY = {"default": "mail", "queues": {"mail": {"name": "mail", "url": RED
 Q_CLUSTER = {"name": "shop", "redis": REDIS, "workers": 1, "timeout": 30, "retry": 60}
 RQ = {"QUEUE_CLASS": f"{__package__}.tasks.QueueOfTenants"}
 RQ_QUEUES = {"default": {"URL": REDIS}}
-TASKS = {"default": {"BACKEND": "huey.contrib.djhuey.tasks_backend.HueyBackend"}}
+TASKS = {
+    "default": {"BACKEND": "huey.contrib.djhuey.tasks_backend.HueyBackend"},
+    "redis": {"BACKEND": "django_tasks_redis.RedisTaskBackend", "OPTIONS": {"REDIS_URL": REDIS}},
+}

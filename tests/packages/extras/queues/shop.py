@@ -22,6 +22,7 @@ _WORKERS = {
     "django-huey": ["django", "djangohuey", "--queue=mail", "--delay=0.01", "--max-delay=0.05"],
     "q": ["django", "qcluster"],
     "rq": ["django", "rqworker", "--with-scheduler"],
+    "tasks-redis": ["django", "run_redis_tasks", "--backend=redis", "--continuous", "--interval=0.05"],
     "dramatiq": _DRAMATIQ,
     "rabbitmq": _DRAMATIQ,
 }
@@ -70,6 +71,7 @@ class Shop(ExitStack):
             "DJANGO_SETTINGS_MODULE": f"{__package__}.settings",
             "QUEUES_PROJECT": json.dumps(self._given | dict(given)),
             "dramatiq_worker_timeout": "50",
+            "PYTHON_THREAD_INHERIT_CONTEXT": "1" if dict(given).get("inherits") else "0",
         }
         process = subprocess.Popen(command, cwd=cwd, env=environment, start_new_session=True, **options)
         self.enter_context(process)
@@ -107,6 +109,20 @@ class Shop(ExitStack):
         answer = json.loads(web.stdout.readline())
         assert "error" not in answer, answer["error"]
         return answer["result"]
+
+    def post_with_inheriting_threads(self, way, order):
+        """Post to a new process whose threads inherit the context, as they do in free-threaded Python."""
+        self.post(way, uuid4().hex)  # This starts the worker.
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        web = self._start([sys.executable, "-m", f"{__package__}.web"], {"inherits": True}, **pipes)
+        return json.loads(web.communicate(json.dumps(["post", [way, order], {}]))[0])
+
+    def kill_in(self, failpoint, name, *args):
+        """Call a function of ``web.py`` in a process of its own, which is killed at the failpoint."""
+        web = self._start([sys.executable, "-m", f"{__package__}.web"], stdin=subprocess.PIPE, text=True)
+        calls = [["arm", [f"{failpoint}:kill"], {}], [name, args, {}]]
+        web.communicate("".join(f"{json.dumps(each)}\n" for each in calls))
+        assert web.returncode == -signal.SIGKILL
 
     def post(self, way, order, **options):
         worker = way.split()[0]

@@ -88,3 +88,8 @@ mail_ship = django_huey.task(queue="mail")(ship)
 @task
 def django_ship(order):
     return ship(order)
+
+
+@task(backend="redis")
+def redis_ship(order):
+    return ship(order)

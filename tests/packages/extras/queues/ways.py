@@ -8,6 +8,7 @@ from functools import partial
 import django_rq
 import dramatiq
 import redis
+from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import transaction
 from django.utils import timezone
@@ -21,6 +22,8 @@ from huey.contrib import djhuey
 from huey.contrib.asyncio import aget_result
 from rq import Queue
 from rq.job import Job
+
+from django_idempotency.outbox import send_at_once
 
 from . import tasks
 from .tasks import dramatiq_echo, dramatiq_ship, echo, huey_echo, huey_ship, note, ship
@@ -138,7 +141,38 @@ def dramatiq_for_tenant(order):
     return message.message_id
 
 
+def redis_before_slow_view(order):
+    tasks.redis_ship.enqueue(order)
+    with send_at_once():
+        later = tasks.redis_ship.enqueue(f"after {order}")
+    poll_result(later)  # The worker has had its chance to run the first one.
+
+
+def poll_result(result):
+    poll(lambda: result.refresh() or result.is_finished)
+    return result.return_value
+
+
+def rq_refused(start, order):
+    try:
+        start(order)
+    except ValueError as error:
+        return str(error)
+    return "accepted"
+
+
+REFUSED_BY_RQ = {
+    "rq unique without id": lambda order: rq.enqueue(ship, order, unique=True),
+    "rq scheduled unique without id": lambda order: rq.enqueue_in(SOON, ship, order, unique=True),
+    "rq unique dependent": lambda order: rq.enqueue(ship, order, job_id=order, unique=True, depends_on="other"),
+    "rq many with one id": lambda order: rq.enqueue_many([Queue.prepare_data(ship, [order], job_id=order)] * 2),
+    "rq many with a bad ttl": lambda order: rq.enqueue_many(Queue.prepare_data(ship, [order], ttl=t) for t in (60, 0)),
+}
+
 STARTS = {
+    "tasks-redis": lambda order: tasks.redis_ship.enqueue(order) is not None,
+    "tasks-redis async": lambda order: async_to_sync(tasks.redis_ship.aenqueue)(order) is not None,
+    "tasks-redis quick worker": redis_before_slow_view,
     "huey": huey_ship,
     "huey scheduled": lambda order: huey_ship.schedule((order,), delay=SOON),
     "huey pipeline": lambda order: djhuey.enqueue(huey_echo.s(order).then(huey_ship)),
@@ -212,6 +246,7 @@ def poll_dramatiq_group(order):
 BLOCK = {"block": True, "timeout": MS}
 
 WAITS = {
+    "tasks-redis refresh": lambda order: poll_result(tasks.redis_ship.enqueue(order)),
     "huey get": lambda order: huey_echo(order).get(blocking=True, timeout=SECONDS),
     "huey by id": lambda order: djhuey.result(huey_echo(order).id, True, SECONDS),
     "huey poll": lambda order: poll(huey_echo(order)),
@@ -253,6 +288,7 @@ WAITS = {
 }
 
 OTHERS = {
+    **{way: partial(rq_refused, start) for way, start in REFUSED_BY_RQ.items()},
     "q in default": partial(q_in_database, "default"),
     "q in other": partial(q_in_database, "other"),
     "q sync": lambda order: q.result(q.async_task(echo, order, sync=True)),

@@ -23,6 +23,7 @@ from django.contrib.sessions.models import Session  # noqa: E402
 from django_q.conf import Conf  # noqa: E402
 from django_q.models import OrmQ  # noqa: E402
 
+from django_idempotency.failpoints import arm  # noqa: E402, F401 - a test calls it
 from django_idempotency.http import idempotent_view  # noqa: E402
 from django_idempotency.models import StagedTask  # noqa: E402
 from django_idempotency.operations import operation  # noqa: E402
@@ -97,6 +98,10 @@ def sweep(seconds_later=600):
 
 def list_rows():
     return list(StagedTask.objects.values_list("kind", flat=True))
+
+
+def forget_rows():
+    StagedTask.objects.all().delete()
 
 
 def count_in_database(order):
