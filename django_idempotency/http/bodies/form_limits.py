@@ -41,11 +41,15 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
         return
     if request.content_type == FORM and _BEGINNING_OF_FORM.fullmatch(read(_CHUNK)):
         raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
-    if request.content_type == MULTIPART:
+    if request.content_type == MULTIPART and not has_own_parser(request):  # Another parser may have other limits.
         parts: Any = _Parts(request, read)
         # What cannot be parsed is left to the view. The client's charset could be one that takes seconds to decode.
         with suppress(MultiPartParserError, LookupError, TypeError):
             MultiPartParser(request.META, parts, [_DiscardingHandler()], "utf-8").parse()
+
+
+def has_own_parser(request: HttpRequest) -> bool:
+    return request.content_type == MULTIPART and request.multipart_parser_class is not MultiPartParser
 
 
 class _Parts:

@@ -2,15 +2,22 @@ from io import BytesIO
 
 from django import forms
 from django.http import FileResponse, HttpResponse
+from django.middleware.csp import ContentSecurityPolicyMiddleware
+from django.template.context_processors import csp
 from django.template.response import SimpleTemplateResponse
+from django.utils.csp import CSP
 from django.views.decorators.clickjacking import xframe_options_exempt
+from django.views.decorators.csp import csp_override
 from rest_framework.serializers import Serializer
 
 from django_idempotency.internals.django.responses import (
     closers_of,
     copy_marks,
+    find_marks,
+    find_used_nonce,
     has_been_validated,
     post_render_callbacks,
+    set_nonce,
 )
 
 
@@ -36,3 +43,21 @@ def test_forms_and_serializers_tell_whether_they_were_validated():
         assert not has_been_validated(form)
         form.is_valid()
         assert has_been_validated(form)
+
+
+def test_a_nonce_is_found_only_after_its_use(rf):
+    request = rf.get("/")
+    ContentSecurityPolicyMiddleware(print).process_request(request)
+    assert find_used_nonce(request) is None
+    assert str(csp(request)["csp_nonce"]) == find_used_nonce(request)
+
+
+def test_the_middleware_sends_the_nonce_that_was_set(rf):
+    @csp_override({"script-src": [CSP.NONCE]})
+    def view(request):
+        set_nonce(request, "abc")
+        return HttpResponse()
+
+    response = ContentSecurityPolicyMiddleware(view)(rf.get("/"))
+    assert response[CSP.HEADER_ENFORCE] == "script-src 'nonce-abc'"
+    assert list(find_marks(response).values()) == [{"script-src": [CSP.NONCE]}]

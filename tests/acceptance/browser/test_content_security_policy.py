@@ -1,0 +1,65 @@
+"""A replayed page and the admin, under a Content Security Policy that allows scripts and styles only by their nonce."""
+
+from uuid import uuid4
+
+import pytest
+from django.conf import settings
+from django.contrib.auth.models import User
+from django.test import Client
+
+from tests.support.databases.records import held
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+
+LIST = "/admin/django_idempotency/idempotencykey/"
+
+
+@pytest.fixture(scope="module")
+def opened(django_db_setup, django_db_blocker, tmp_path_factory):
+    with (
+        django_db_blocker.unblock(),
+        served({"DJANGO_SETTINGS_MODULE": "tests.support.sites.csp_settings"}, workers=1) as api,
+        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
+    ):
+        yield opened
+
+
+@pytest.fixture
+def browser(committed_on_server, opened):
+    client = Client()
+    client.force_login(User.objects.create_superuser("ann"))
+    opened.log_in(client.cookies[settings.SESSION_COOKIE_NAME].value)
+    opened.complaints()
+    return opened
+
+
+def order(browser, path):
+    browser.open(path)
+    browser.follow(browser.one("button"))
+    return browser.one("p").text, browser.driver.title
+
+
+def test_the_script_of_a_replayed_page_runs(browser):
+    path = f"/order/?key={uuid4()}"
+    receipt, title = order(browser, path)
+    assert title == "ran"
+    assert order(browser, path) == (receipt, "ran")
+    assert browser.complaints() == []
+
+
+def test_a_replayed_page_stays_in_its_sandbox(browser):
+    path = f"/sandboxed/?key={uuid4()}"
+    receipts = set()
+    for _ in range(2):
+        receipts.add(order(browser, path)[0])
+        (complaint,) = browser.complaints()
+        assert "allow-scripts" in complaint
+    assert len(receipts) == 1
+
+
+def test_no_page_of_the_admin_has_a_style_sheet_or_a_script_that_is_blocked(browser):
+    record = held()
+    for path in ("", "dashboard/", "store/", "outbox/", "find/", f"{record.pk}/change/"):
+        browser.open(LIST + path)
+        assert browser.all("link[href*='django_idempotency/admin.css']"), path
+        assert browser.complaints() == [], path
