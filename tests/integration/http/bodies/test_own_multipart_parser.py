@@ -1,13 +1,16 @@
 """A request's own ``multipart_parser_class`` may read what Django's parser drops or refuses."""
 
+from contextlib import closing
 from email import message_from_bytes
 
 import pytest
+from django.core.files.uploadhandler import MemoryFileUploadHandler
 from django.http import HttpResponse, QueryDict
 from django.test import RequestFactory
 from django.utils.datastructures import MultiValueDict
 
 from django_idempotency.http import idempotent_view
+from django_idempotency.keys import FORM_FIELD, from_form
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
@@ -44,11 +47,8 @@ def post(view, unnamed, boundary="one", named="book"):
         f"--{boundary}\r\nContent-Type: text/plain\r\n\r\n{unnamed}\r\n--{boundary}--\r\n"
     )
     content_type = f"multipart/form-data; boundary={boundary}"
-    request = RequestFactory().generic("POST", "/", body, content_type, headers={"Idempotency-Key": "k"})
-    try:
-        return view(request)
-    finally:
-        request.close()
+    with closing(RequestFactory().generic("POST", "/", body, content_type, headers={"Idempotency-Key": "k"})) as sent:
+        return view(sent)
 
 
 @pytest.mark.parametrize(
@@ -75,3 +75,19 @@ def test_the_own_parser_decides_how_large_a_field_may_be(settings):
     settings.DATA_UPLOAD_MAX_MEMORY_SIZE = 1000
     large = "x" * 100_000
     assert post(with_own_parser(protect(echo)), "10", named=large).text == f"{large},10"
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("multipart_parser_class", EveryPart), ("upload_handlers", [MemoryFileUploadHandler()])]
+)
+def test_a_view_can_choose_how_to_parse_the_form_that_has_its_key(name, value):
+    @idempotent_view(key=from_form, scope=lambda request: "shop", endpoint="order")
+    def view(request):
+        setattr(request, name, value)
+        return echo(request)
+
+    for is_replay in (False, True):
+        with closing(RequestFactory().post("/", {"part": "book", FORM_FIELD: "k"})) as request:
+            response = view(request)
+        assert response.text.startswith("book")
+        assert response.has_header("Idempotent-Replayed") is is_replay
