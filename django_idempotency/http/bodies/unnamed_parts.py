@@ -7,7 +7,7 @@ The result of an operation has no such note: give each part of its request a nam
 
 import hashlib
 from functools import partial
-from typing import IO, cast
+from typing import IO
 
 from django.http import HttpRequest
 
@@ -44,7 +44,7 @@ def _digest(request: HttpRequest, file: IO[bytes]) -> str:
     file.seek(0)
     boundary = (request.content_params or {}).get("boundary", "").encode()
     digest = hashlib.sha256()
-    for headers, chunks in read_unnamed_parts(cast("IO[bytes]", LimitedParts(request, file)), boundary):
+    for headers, chunks in read_unnamed_parts(LimitedParts(request, file), boundary):
         content = hashlib.sha256()
         for chunk in chunks:
             content.update(chunk)
