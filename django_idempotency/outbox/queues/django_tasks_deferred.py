@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field
+from datetime import tzinfo
 from functools import partial
 from typing import cast
 from uuid import uuid4
@@ -21,6 +22,7 @@ from django.tasks import TaskResult
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.backends.immediate import ImmediateBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone, translation
 from django.utils.functional import SimpleLazyObject
 from django.utils.json import normalize_json
 from msgspec import EncodeError
@@ -32,6 +34,7 @@ from ...core.values.documents import BeyondLimit
 from ...internals import redis
 from ...internals.asgiref import find_waiting_thread
 from ...storage.tenants import in_schemas, read_schemas
+from ...transactions.autocommit import reads_fail_alone
 from .. import deferring
 from ..errors import BrokerUnreachable, MayBeSent
 from . import common
@@ -92,7 +95,7 @@ def _apart_from_key() -> Iterator[None]:
     """
     claim = find_current_claim()
     is_in_transaction = claim is not None and claim.connection.in_atomic_block
-    with sender_of_task.set(claim), current_claim.set(claim if is_in_transaction else None):
+    with sender_of_task.set(claim), current_claim.set(claim if is_in_transaction else None), reads_fail_alone.set(True):
         yield
 
 
@@ -126,6 +129,9 @@ class _Call:
     id: str = field(default_factory=lambda: str(uuid4()))
     """Finds the deferred message in this request. The backend chooses another one for the result."""
     result: AnyResult | None = None
+    # An immediate task has those of its call, which the view may have left by the time of the COMMIT.
+    language: str | None = field(default_factory=translation.get_language)
+    time_zone: tzinfo = field(default_factory=timezone.get_current_timezone)
 
     def pack(self) -> bytes:
         """Return nothing if another process could not repeat the call."""
@@ -160,7 +166,7 @@ class _Call:
 
     def _enqueue(self) -> None:
         args = cast("list[object]", tuple(self.args))  # Django passes a tuple, although its stubs ask for a list.
-        with _apart_from_key():
+        with _apart_from_key(), translation.override(self.language), timezone.override(self.time_zone):
             self.result = self.task.get_backend().enqueue(self.task, args, self.kwargs)
         note_effect()
 

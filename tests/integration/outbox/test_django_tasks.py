@@ -18,6 +18,7 @@ from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.backends.immediate import ImmediateBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import RequestFactory, override_settings
+from django.utils import timezone, translation
 from django.utils.safestring import mark_safe
 
 from django_idempotency import IdempotencyMode, failpoints
@@ -101,6 +102,11 @@ def note_schema():
     runs.append(tenants.read_schemas())
 
 
+@task
+def note_locale():
+    runs.append((translation.get_language(), timezone.get_current_timezone_name()))
+
+
 def undeclared(text):
     runs.append(text)
 
@@ -149,6 +155,20 @@ def test_after_a_500_and_a_retry_there_is_one_receipt(shop, way):
 def test_a_task_whose_select_fails_leaves_the_order(shop):
     post(shop, fail_in_select.enqueue)
     assert (Group.objects.count(), StagedTask.objects.count()) == (1, 0)
+
+
+def test_a_task_whose_select_fails_leaves_the_order_if_its_result_is_read(shop):
+    post(shop, lambda: fail_in_select.enqueue().id)
+    assert Group.objects.count() == 1
+
+
+def test_an_immediate_task_has_the_language_and_the_time_zone_of_its_call(shop):
+    def act():
+        with translation.override("de"), timezone.override("Asia/Tokyo"):
+            note_locale.enqueue()
+
+    assert post(shop, act) == []
+    assert runs == [("de", "Asia/Tokyo")]
 
 
 @pytest.mark.parametrize("start", [look_around.enqueue, lambda: transaction.on_commit(look_around.enqueue)])
