@@ -200,8 +200,8 @@ def test_set_back_after_the_detachment_it_is_not_dropped_and_a_person_is_told(la
     expire_in(lab, 2)
     usual = removal.detach
 
-    def then_set_back(*arguments):
-        usual(*arguments)
+    def then_set_back(*arguments, **named):
+        usual(*arguments, **named)
         monkeypatch.setattr(removal, "trusted_now", lambda connection: past(2).lower)
 
     with monkeypatch.context() as patched:
@@ -222,7 +222,7 @@ def test_the_bounds_prove_that_nothing_is_unexpired_without_reading_it(lab):
     with own_connection(lab.aliases[0]) as connection:
         assert not removal.holds_unexpired(connection, name)
         removal.mark(connection, name)
-        removal.detach(connection, name)
+        removal.detach(connection, name, seconds=PATIENT)
         assert not removal.holds_unexpired(connection, name)
         with connection.cursor() as cursor:
             cursor.execute("SELECT pg_stat_force_next_flush()")
@@ -358,7 +358,7 @@ def test_a_partition_is_dropped_though_another_pruner_gives_up_before_it_is_deta
 
     def detach():
         with own_connection(lab.aliases[0]) as connection:
-            removal.detach(connection, name)
+            removal.detach(connection, name, seconds=PATIENT)
 
     with own_connection(lab.aliases[0]) as blocking, transaction_on(blocking), blocking.cursor() as cursor:
         cursor.execute("LOCK TABLE ONLY idempotency_key_sealed IN SHARE UPDATE EXCLUSIVE MODE")
