@@ -39,6 +39,7 @@ from ..transactions.connecting import background_connection, background_round, r
 from ..transactions.own_sql import time_limit
 from .layers import dotted_path, own_attribute
 lazy from ..storage.dialects import Now
+lazy from ..storage.presence import has_any_record
 lazy from ..urls.discovery.protections import list_routed_endpoints
 
 SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
@@ -132,10 +133,10 @@ def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedReque
     if policy.endpoint is not None:  # It may be chosen for each request, so its siblings look like former names.
         return keyed
     principal, method = keyed.scope.removesuffix(endpoint), endpoint[endpoint.rindex(":") :]
-    former = [principal + each for each in names.list_vanished() if each.endswith(method)]
-    if not former:
+    former = [record_id(principal + each, keyed.key) for each in names.list_vanished() if each.endswith(method)]
+    if not former or not has_any_record(alias, former):
         return keyed
-    ids = [record_id(scope, keyed.key) for scope in (keyed.scope, *former)]
+    ids = [record_id(keyed.scope, keyed.key), *former]
     records = IdempotencyKey.objects.using(alias).filter(pk__in=ids).exclude(expires_at__lte=Now())
     found = read_uncached(records.values_list("scope", "fingerprint_scheme", "fingerprint"))
     if any(scope == keyed.scope for scope, *_ in found):

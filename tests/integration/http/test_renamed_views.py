@@ -7,12 +7,14 @@ import threading
 import time
 from datetime import timedelta
 from types import ModuleType
+from unittest.mock import patch
 
 import pytest
 from django.contrib import admin
 from django.contrib.auth.models import Group
 from django.db import connection
 from django.db.backends.signals import connection_created
+from django.db.models.sql.compiler import SQLCompiler
 from django.http import JsonResponse
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
@@ -164,6 +166,31 @@ def test_a_request_sends_one_more_query_only_once_a_name_has_vanished(deploy):
     deploy("new", others=others)
     send(key="first-again")
     assert count_queries("c") == usual + 1
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("names", [1, 30])
+def test_the_search_for_a_new_key_is_one_statement_that_the_orm_need_not_build(deploy, names):
+    def count_work(key):
+        deploy("new")
+        send(key=f"before-{key}")
+        with patch.object(SQLCompiler, "as_sql", autospec=True, side_effect=SQLCompiler.as_sql) as build:
+            return count_queries(key), build.call_count
+
+    sent, built = count_work("a")
+    for number in range(names):
+        count(f"renamed_shop.old{number}:POST")
+    assert count_work("b") == (sent + 1, built)
+
+
+@pytest.mark.wide
+def test_a_record_is_found_among_several_former_names(deploy):
+    deploy("old")
+    send()
+    for name in ("first", "old", "older", "oldest"):
+        count(f"renamed_shop.{name}:POST")
+    deploy("new")
+    assert (send()["Idempotent-Replayed"], Group.objects.count()) == ("true", 1)
 
 
 @pytest.mark.wide
