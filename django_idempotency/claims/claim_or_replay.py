@@ -63,6 +63,7 @@ lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
 lazy from ..storage.mismatches import count_mismatch
 lazy from ..storage.schema import explain_schema, is_missing
+lazy from ..transactions.second_connection import NoSecondConnection, second_connection
 lazy from .at_most_once import AtMostOnceClaim
 lazy from .leased import LeasedClaim
 
@@ -94,10 +95,17 @@ def claim_key(
     if policy.mode is not IdempotencyMode.AT_MOST_ONCE or not transactions.must_stay_open(alias):
         return _claim_key_on(alias, request, policy, transactions, wait)
     connection = connections[alias]
-    with replaced_connection(alias) if transactions.is_request_atomic(alias) else nullcontext():
-        claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
-        if isinstance(claim, Claim):
-            claim.move_to(connection, transactions)
+    try:
+        with replaced_connection(alias, second_connection) if transactions.is_request_atomic(alias) else nullcontext():
+            claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
+            if isinstance(claim, Claim):
+                claim.move_to(connection, transactions)
+    except NoSecondConnection as refusal:
+        transactions.undo_request()  # First, because other requests wait for its connection.
+        refusal.record_id = record_id(request.scope, request.key)
+        _log_refusal(refusal.record_id, refusal)
+        _make_reporter(alias, request, policy, refusal.record_id).report_arrival(outcome_of(refusal))
+        raise
     if isinstance(claim, Claim):
         transactions.open()
     elif claim.response.status >= 400:
@@ -109,7 +117,7 @@ def _claim_key_on(
     alias: str, request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions, wait: float
 ) -> Replay | Claim:
     row = _build_row(request, policy)
-    reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
+    reporter = _make_reporter(alias, request, policy, row.id)
     attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
     attempt.corrector = corrections.describe_corrector(request)
     attempt.precondition = corrections.read_precondition(request)
@@ -147,6 +155,10 @@ def _claim_key_on(
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
+
+
+def _make_reporter(alias: str, request: KeyedRequest, policy: ResolvedPolicy, id: UUID) -> Reporter:
+    return Reporter(endpoint_of(request.scope), id, alias, request.age, policy.retention.total_seconds())
 
 
 def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:

@@ -204,3 +204,15 @@ def test_a_cursor_keeps_only_its_second_result(connection):
         cursor.execute("SELECT 1; SELECT 2; SELECT 3")
         keep_second_result(cursor)
         assert [each.fetchall() for each in cursor.set_result(0).results()] == [[(2,)]]
+
+
+def test_django_calls_the_hooked_methods_when_it_connects_and_closes(connection):
+    other, events = connection.copy(), []
+    db.call_before(other, "init_connection_state", lambda: events.append(other.connection is not None))
+    remove = db.call_before(other, "close", lambda: events.append("close"))
+    other.ensure_connection()
+    other.close_at = 0
+    other.close_if_unusable_or_obsolete()
+    remove()
+    other.close()
+    assert events == [True, "close"]

@@ -8,6 +8,7 @@ DATABASE_PATHS = (
     "tests/acceptance/crash",
     "tests/acceptance/scenarios/modes/test_at_most_once.py",
     "tests/acceptance/scenarios/modes/test_at_most_once_atomic_requests.py",
+    "tests/acceptance/scenarios/modes/test_second_connection.py",
     "tests/acceptance/scenarios/transactions/test_atomic_requests.py",
     "tests/acceptance/scenarios/transactions/test_commits.py",
     "tests/acceptance/scenarios/views/test_generated_surroundings.py",

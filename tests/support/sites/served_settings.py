@@ -12,6 +12,8 @@ IDEMPOTENCY = IDEMPOTENCY | {
     "RENEWAL_CAP": timedelta(seconds=env.float("IDEMPOTENCY_RENEWAL_CAP", default=900)),
     "STALE_AFTER": timedelta(seconds=env.float("IDEMPOTENCY_STALE_AFTER", default=20)),
 }
+if second_port := env.int("SECOND_CONNECTION_PORT", default=0):
+    IDEMPOTENCY["SECOND_CONNECTION"] = {"default": {"PORT": second_port}}
 MAIL_TIMEOUT = env.float("MAIL_TIMEOUT", default=MAIL_TIMEOUT)
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="tests.support.sites.charges_urls")
 
