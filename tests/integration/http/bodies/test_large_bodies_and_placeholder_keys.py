@@ -53,6 +53,13 @@ def test_json_is_refused_beyond_the_greatest_depth(depth, status):
     assert post("[" * depth + "]" * depth).status_code == status
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize("spaces", [65_534, 65_535, 65_536, 70_000, 200_000])
+@pytest.mark.parametrize(("depth", "status"), [(MAX_DEPTH, 201), (500_000, 400)])
+def test_white_space_in_front_of_json_does_not_hide_its_depth(spaces, depth, status):
+    assert post(" " * spaces + "[" * depth + "]" * depth).status_code == status
+
+
 def test_deep_json_is_refused_if_the_rest_framework_parses_it_for_the_key():
     class Events(IdempotencyMixin, APIView):
         authentication_classes = permission_classes = ()
