@@ -488,13 +488,17 @@ def _count_mismatch(record: Record, attempt: Claim) -> None:
     """Count a 422, and commit, because the refusal would roll the count back.
 
     :raises KeyLocked: other requests have reached the limit since the record was read.
+    :raises InProgress: the record is gone, as when a correction has replaced it. A retry is compared with the new one.
     """
     attempt.transactions.open()
     is_counted = count_mismatch(attempt.store.alias, record, MOST_MISMATCHES)
+    present = None if is_counted else attempt.store.find(record.id)
     attempt.transactions.isolate_hooks()
     attempt.transactions.commit()
-    if not is_counted:
+    if present is not None and _is_locked(present):
         raise KeyLocked from None
+    if not is_counted:
+        raise InProgress from None
 
 
 def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:

@@ -130,3 +130,29 @@ def test_a_retry_at_another_host_is_told_of_the_host_and_to_keep_its_key(setting
     assert refused.status_code == 422
     assert "another host" in refused.json()["detail"]
     assert "must keep its key" in refused.json()["detail"]
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="its transactions take turns")
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.wide
+def test_a_mismatch_with_a_refusal_that_is_corrected_meanwhile_may_be_retried(mode, monkeypatch, settings):
+    settings.ALLOWED_HOSTS = ["*"]
+    count = claim_or_replay._count_mismatch
+
+    def correct():
+        try:
+            return send(RIGHT, mode).status_code
+        finally:
+            connection.close()
+
+    def count_late(*args):
+        monkeypatch.undo()
+        with ThreadPoolExecutor(1) as pool:
+            assert pool.submit(correct).result() == 201
+        count(*args)
+
+    assert send(1, mode).status_code == 400
+    monkeypatch.setattr(claim_or_replay, "_count_mismatch", count_late)
+    late = send(2, mode, Host="other.test")  # From another host, it is no correction.
+    assert (late.status_code, "Retry-After" in late) == (409, True)
+    assert send(2, mode, Host="other.test").status_code == 422
