@@ -21,7 +21,7 @@ from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.outbox import staged_tasks
-from django_idempotency.outbox.queues.base import DEFERRED, TAKEN
+from django_idempotency.outbox.queues.base import TAKEN
 from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery import task_decisions
 from django_idempotency.storage.base import NEVER
@@ -122,7 +122,7 @@ def test_a_sender_that_is_faster_than_the_person_wins(celery_shop, task, options
 
     def note_refusal(**_):
         post_init.disconnect(note_refusal, StagedTask)
-        assert staged_tasks.change_kind("default", task, TAKEN, DEFERRED)
+        staged_tasks.postpone("default", StagedTask(id=task.pk, kind=TAKEN), "Refused", is_unsent=True)
 
     post_init.connect(note_refusal, StagedTask)
     assert "Nothing was done" in str(resume("--task", task.pk, *options)[1])
