@@ -27,7 +27,12 @@ from .connecting import copy_connection, drop_if_read_only, find_second_address
 from .errors import error_class, is_connection_failure
 
 LONGEST_WAIT = 3
-"""In seconds. Requests wait between a third and all of it, so that those who stay can use what the first gives up."""
+"""In seconds, for connecting, and for the probe at an address of its own."""
+
+_WAIT_IN_SHARED_POOL = (1.0, 1.5)
+"""The range of seconds without such an address. Not all give up at once, so some can use what the first gives up.
+
+It is shorter, because each transaction of each request may queue for that long, and a request has several."""
 
 # A standby or a copy has the same names and ids as its primary, but has started at another time. The id of the table
 # differs if another role has another search_path.
@@ -94,8 +99,9 @@ def _probe(own: BaseDatabaseWrapper, second: BaseDatabaseWrapper) -> None:
         expected = _ask(own, question) if has_address else None
     except DatabaseFailure as error:
         raise NoSecondConnection(f"the request's own connection has failed: {_describe(error)}.") from error
+    wait = LONGEST_WAIT if has_address else uniform(*_WAIT_IN_SHARED_POOL)  # noqa: S311 - no secret
     try:
-        answer = _ask_in_time(second, question, monotonic() + uniform(LONGEST_WAIT / 3, LONGEST_WAIT))  # noqa: S311
+        answer = _ask_in_time(second, question, monotonic() + wait)
     except (DatabaseFailure, TimeoutError) as error:
         advice = (
             f"Check the address in {setting}, and the size of its pool."
