@@ -10,7 +10,7 @@ name has none, and each address of the host gets the limit for connecting anew.
 
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from random import uniform
 from threading import Event
 from time import monotonic
@@ -18,12 +18,14 @@ from weakref import WeakKeyDictionary
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
 
 from ..core.contexts import contextmanager
 from ..core.errors import IdempotencyError, StoreUnavailable
 from ..core.threads import start_thread
 from ..internals.django import db
-from .connecting import copy_connection, drop_if_read_only, find_second_address
+from ..internals.django.signals import list_receivers
+from .connecting import copy_connection, drop_if_read_only, find_second_address, replaced_connection
 from .errors import error_class, is_connection_failure
 
 LONGEST_WAIT = 3
@@ -68,15 +70,22 @@ def second_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
         may_keep = refusal.status < 500 and refusal.__cause__ is None  # such as the 409 of a duplicate
         raise
     finally:
-        if not may_keep or db.had_errors(second) or own.settings_dict["CONN_MAX_AGE"] == 0:
+        if not may_keep or db.had_errors(second) or not _may_be_kept(own):
             second.close()
+
+
+def _may_be_kept(own: BaseDatabaseWrapper) -> bool:
+    """A project's receiver of ``connection_created`` may choose the tenant, whom a later claim must not inherit."""
+    modules = (str(getattr(each, "__module__", "")) for each in list_receivers(connection_created, type(own)))
+    is_set_up_by_project = not all(each.startswith(("django.", "django_idempotency.")) for each in modules)
+    return own.settings_dict["CONN_MAX_AGE"] != 0 and not is_set_up_by_project
 
 
 def _find_or_make(own: BaseDatabaseWrapper) -> BaseDatabaseWrapper:
     new = copy_connection(own, find_second_address(own.alias))
     options = new.settings_dict["OPTIONS"]
     options["connect_timeout"] = min(int(options["connect_timeout"] or 0) or LONGEST_WAIT, LONGEST_WAIT)
-    if own.settings_dict["CONN_MAX_AGE"] == 0:
+    if not _may_be_kept(own):
         return new
     kept = _kept.get(own)
     if kept is None:
@@ -101,7 +110,8 @@ def _probe(own: BaseDatabaseWrapper, second: BaseDatabaseWrapper) -> None:
         raise NoSecondConnection(f"the request's own connection has failed: {_describe(error)}.") from error
     wait = LONGEST_WAIT if has_address else uniform(*_WAIT_IN_SHARED_POOL)  # noqa: S311 - no secret
     try:
-        answer = _ask_in_time(second, question, monotonic() + wait)
+        with replaced_connection(own.alias, lambda _: nullcontext(second)):  # A receiver may use the ORM.
+            answer = _ask_in_time(second, question, wait)
     except (DatabaseFailure, TimeoutError) as error:
         advice = (
             f"Check the address in {setting}, and the size of its pool."
@@ -127,26 +137,28 @@ def _ask(connection: BaseDatabaseWrapper, question: str) -> object:
         return cursor.fetchone()
 
 
-def _ask_in_time(connection: BaseDatabaseWrapper, question: str, deadline: float) -> object:
+def _ask_in_time(connection: BaseDatabaseWrapper, question: str, wait: float) -> object:
+    latest = monotonic() + LONGEST_WAIT
     if connection.connection is not None:
         # The server may have closed it since the last request, which need not fail this one.
-        with suppress(DatabaseFailure), _cut_off_at(deadline, connection):
+        with suppress(DatabaseFailure), _cut_off(connection, wait, latest):
             return _ask(connection, question)
         connection.close()
-    with _cut_off_at(deadline, connection):
+    with _cut_off(connection, wait, latest):
         return _ask(connection, question)
 
 
 @contextmanager
-def _cut_off_at(deadline: float, connection: BaseDatabaseWrapper) -> Iterator[None]:
+def _cut_off(connection: BaseDatabaseWrapper, wait: float, latest: float) -> Iterator[None]:
     """Break the connection if this block lasts too long. No time-out of the server counts a wait in the pooler.
 
+    :param wait: the seconds from when the connection is open, because connecting to a distant server is slow.
     :raises TimeoutError: it was broken.
     """
     has_ended, is_cut = Event(), Event()
 
     def cut(line: socket.socket) -> None:
-        if not has_ended.wait(deadline - monotonic()):
+        if not has_ended.wait(min(wait, latest - monotonic())):
             is_cut.set()
             with suppress(OSError):
                 line.shutdown(socket.SHUT_RDWR)

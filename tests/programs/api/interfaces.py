@@ -4,7 +4,9 @@ The package is imported inside the functions, after the version has been chosen.
 """
 
 import sys
+from functools import partial
 from importlib import import_module
+from inspect import signature, unwrap
 from io import StringIO
 
 from celery import current_app
@@ -118,9 +120,14 @@ def find_tasks():
     return {f"task {name}": task.run for name, task in current_app.tasks.items() if is_ours(task)}
 
 
+def _without_context(tag):
+    """Django passes the context, and a template does not."""
+    return partial(unwrap(tag), None) if "context" in signature(tag).parameters else tag
+
+
 def find_tags():
     return {
-        f"template tag {library}.{name}": tag
+        f"template tag {library}.{name}": _without_context(tag)
         for library, module in get_installed_libraries().items()
         if module.startswith(f"{PACKAGE}.")
         for name, tag in import_module(module).register.tags.items()

@@ -6,7 +6,7 @@ from dataclasses import fields, is_dataclass
 from enum import Enum
 from inspect import getsource, isclass, isfunction, isroutine, signature
 from pkgutil import resolve_name
-from typing import get_args, get_type_hints
+from typing import TypeAliasType, get_args, get_type_hints
 
 PACKAGE = "django_idempotency"
 
@@ -54,7 +54,8 @@ def _find_members(path, cls, mentioned):
         yield f"{path}.{name}", member if isroutine(member) else None
         # What is reached through a member, such as record.progress.open_call.
         hint = get_type_hints(member.fget).get("return") if isinstance(member, property) else hints.get(name)
-        for reached in (hint, *get_args(hint)):
+        for each in (hint, *get_args(hint)):
+            reached = each.__value__ if isinstance(each, TypeAliasType) else each
             if is_dataclass(reached) and name not in path.split("."):
                 yield from _find_members(f"{path}.{name}", reached, mentioned)
 

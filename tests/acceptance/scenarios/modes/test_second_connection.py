@@ -35,17 +35,19 @@ def handler(committed, site, in_atomic_requests):
 
 
 @pytest.fixture
-def opened(committed):
+def opened(committed, monkeypatch):
     """One entry for each time that a connection besides Django's is opened."""
-    found = []
+    connection.close()  # An earlier test may have left a second one.
+    found, cls = [], type(connections["default"])
+    set_up = cls.init_connection_state
 
-    def note(connection, **_):
+    def note(connection):
         if connection.settings_dict is not connections.settings[connection.alias]:
             found.append(connection)
+        set_up(connection)
 
-    connection_created.connect(note)
+    monkeypatch.setattr(cls, "init_connection_state", note)
     yield found
-    connection_created.disconnect(note)
     connection.close()
     assert [each for each in found if each.connection is not None] == []
 
@@ -120,6 +122,19 @@ def test_the_limit_of_the_probe_does_not_end_a_slow_claim(site, handler):
         assert (site.send().status_code, has_waited.is_set()) == (201, True)
     finally:
         connection_created.disconnect(watch)
+
+
+def test_a_receiver_that_may_choose_the_tenant_sets_up_the_connection_of_each_claim(site, handler, persistent):
+    def set_up(connection, **_):
+        is_default.append(connections["default"] is connection)
+
+    is_default = []
+    connection_created.connect(set_up)
+    try:
+        assert [site.send(key).status_code for key in "ab"] == [201, 201]
+    finally:
+        connection_created.disconnect(set_up)
+    assert is_default == [True, True]
 
 
 def test_no_claim_is_made_in_another_database(site, handler, set_address, caplog):
