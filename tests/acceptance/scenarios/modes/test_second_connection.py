@@ -39,14 +39,14 @@ def opened(committed, monkeypatch):
     """One entry for each time that a connection besides Django's is opened."""
     connection.close()  # An earlier test may have left a second one.
     found, cls = [], type(connections["default"])
-    set_up = cls.init_connection_state
+    connect = cls.get_new_connection
 
-    def note(connection):
+    def note(connection, params):
         if connection.settings_dict is not connections.settings[connection.alias]:
             found.append(connection)
-        set_up(connection)
+        return connect(connection, params)
 
-    monkeypatch.setattr(cls, "init_connection_state", note)
+    monkeypatch.setattr(cls, "get_new_connection", note)
     yield found
     connection.close()
     assert [each for each in found if each.connection is not None] == []
