@@ -42,3 +42,14 @@ def test_an_incident_fits_the_screen_and_has_no_barriers(browser, tmp_path, widt
     browser.picture(tmp_path / f"incident-{scheme}.png", height=1300)
     assert browser.ask("return document.documentElement.scrollWidth") <= width
     assert browser.barriers("#content-main") == []
+
+
+def test_on_a_telephone_each_number_of_the_unfinished_keys_has_its_name(browser, tmp_path):
+    browser.open(PAGE)
+    browser.look(tmp_path, "unfinished")
+    columns = [cell.get_attribute("textContent") for cell in browser.all("#groups thead th")]
+    browser.resize(390, 900)
+    cells = browser.all("#groups tbody tr:first-child > *")
+    labels = [browser.ask("return getComputedStyle(arguments[0], '::before').content", cell) for cell in cells]
+    assert labels == [f'"{column}"' for column in columns]
+    assert browser.list_hidden("#groups tbody tr > *") == []

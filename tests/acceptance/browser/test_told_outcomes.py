@@ -1,5 +1,6 @@
 """The admin says no more about a request than its record and its history show."""
 
+from datetime import timedelta
 from unittest.mock import Mock
 from uuid import uuid4
 
@@ -113,9 +114,37 @@ def test_the_banner_after_a_result_names_the_payment_as_it_is_now(browser, monke
 
 def test_a_request_that_has_run_again_after_its_release_may_have_run_twice(browser, order, interrupted, tmp_path):
     decide(browser, interrupted, "release")
-    browser.open(page_of(answered(order.owner)))
+    browser.open(page_of(answered(order.owner, age=timedelta(0))))
     browser.look(tmp_path, "released")
     assert browser.one("#verdict").text == "It may have run twice"
+    events = [each.text for each in browser.all(".events li > :last-child")]
+    assert (events[0], "Let a retry" in events[1], events[2]) == ("Received", True, "Received again")
+    browser.open(f"{LIST}find/?customer=ann")
+    browser.look(tmp_path, "retry-found")
+    assert "under this key was released" in browser.one(".idempotency-found td:last-child").text
+
+
+def test_a_payment_under_a_new_key_and_the_search_warn_of_the_released_one(browser, order, interrupted, tmp_path):
+    warning = "An earlier request of this customer was released, and may have taken effect."
+    decide(browser, interrupted, "release")
+    browser.open(f"{LIST}find/?customer=ann")
+    assert "may have taken effect" in browser.one("[aria-labelledby=releases]").text
+    answered(order.owner, key="new")
+    browser.open(f"{LIST}find/?customer=ann")
+    browser.look(tmp_path, "new-key-found")
+    assert browser.one(".idempotency-found td:last-child").text == warning
+    browser.follow(browser.one(".idempotency-found th a"))
+    browser.look(tmp_path, "new-key")
+    assert warning in browser.one(".attention.open").text
+    assert browser.barriers(".idempotency-story") == []
+
+
+def test_the_dashboard_leads_to_an_interrupted_request(browser, interrupted, tmp_path):
+    browser.open(f"{LIST}dashboard/")
+    browser.look(tmp_path, "interrupted")
+    assert browser.one("#attention").text == "1 request was interrupted"
+    browser.follow(browser.one("#interrupted a"))
+    assert str(interrupted.pk) in browser.one("#result_list tbody a").get_attribute("href")
 
 
 def test_resume_says_why_an_interrupted_request_stays(browser, interrupted, tmp_path):

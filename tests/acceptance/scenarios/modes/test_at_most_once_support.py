@@ -76,7 +76,7 @@ def test_the_path_is_encrypted_and_shown_only_to_those_who_may_read_bodies(key):
     assert LINE in reader.get(page_of(key, "resolve")).text
 
 
-def test_the_admin_lists_it_and_needs_nobody(key):
+def test_the_admin_lists_it_and_asks_for_no_decision(key):
     client = staff("view")
     listed = reverse("admin:django_idempotency_idempotencykey_changelist")
     assert page_of(key) in client.get(listed, {"state": "interrupted"}).text
