@@ -1,26 +1,29 @@
-"""The admin's page on which staff refund a payment."""
+"""The admin's page on which staff refund a payment.
 
-from decimal import Decimal
-from typing import Any
+Staff type the amount to send now, and the form carries the refunded sum that its page has shown. A refund changes that
+sum, so a second click, an old tab or a colleague's tab sends nothing.
+"""
+
+from dataclasses import dataclass
 
 import httpx
 from django import forms
 from django.contrib import messages
 from django.db.models import prefetch_related_objects
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, QueryDict
 from django.shortcuts import redirect
 from django.template.response import TemplateResponse
 
 from django_idempotency import IdempotencyError
 
 from .models import Order, Payment
-from .money import count_decimals, format_money
+from .money import format_money, parse_money
 from .refunds import refund_order, sum_dashboard_refunds
 
-MESSAGES = {
-    201: (messages.SUCCESS, "The refund was made."),
-    202: (messages.WARNING, "The refund has no result yet. Do not make it by hand, because it can still succeed."),
-    402: (messages.ERROR, "The refund has failed. You can try again."),
+OUTCOMES = {
+    201: (messages.SUCCESS, "The refund of {} was made."),
+    202: (messages.WARNING, "The refund of {} has no result yet. Do not make it by hand: it can still succeed."),
+    402: (messages.ERROR, "The refund of {} has failed. You can try again."),
 }
 
 
@@ -38,74 +41,106 @@ def can_refund(payment: Payment, elsewhere: int = 0) -> bool:
     return payment.status == "paid" and bool(payment.charge) and is_left and not sum_refunds(payment, "refunding")
 
 
+@dataclass(frozen=True)
+class Sums:
+    """How a payment's refunds stand, in cents. ``refunded`` includes those in the processor's dashboard."""
+
+    refunded: int
+    refunding: int
+    left: int
+
+
+def read_sums(payment: Payment, in_dashboard: int) -> Sums:
+    """Fetch the refunds once for all sums and for the page's list, because one of them may be ending now."""
+    prefetch_related_objects([payment], "refunds")
+    refunded, refunding = sum_refunds(payment, "refunded") + in_dashboard, sum_refunds(payment, "refunding")
+    return Sums(refunded, refunding, left=max(payment.amount - refunded - refunding, 0))
+
+
 class RefundForm(forms.Form):
-    # If you change the unit, rename the field, so that the form of an old tab is refused.
-    decimal_total = forms.DecimalField(
-        label=f"Refund in total, in {Order.CURRENCY}",
-        help_text="With earlier refunds.",
-        decimal_places=count_decimals(Order.CURRENCY),
-        widget=forms.TextInput,  # In a field for numbers, a browser may drop the comma of 1,50.
-        error_messages={
-            "required": f"Nothing was refunded. Enter the total in {Order.CURRENCY}.",
-            "invalid": "Enter a number without a comma or a currency, such as 12.50.",
-        },
+    shown = forms.IntegerField(widget=forms.HiddenInput, min_value=0)
+    # If you change its meaning or its unit, rename the field, so that the form of an old tab is refused.
+    amount_now = forms.CharField(
+        label=f"Refund now, in {Order.CURRENCY}",
+        # After Back, a browser would otherwise put the old amount into a new page, beside the new sum.
+        widget=forms.TextInput({"autocomplete": "off", "inputmode": "decimal"}),
+        error_messages={"required": "Nothing was sent. Enter an amount."},
     )
 
-    def __init__(self, data: Any, payment: Payment) -> None:
+    def __init__(self, data: QueryDict | None, payment: Payment) -> None:
         super().__init__(data)
         self.payment = payment
 
-    def clean_decimal_total(self) -> int:
-        """Return the total in cents."""
-        total, factor = self.cleaned_data["decimal_total"], 10 ** count_decimals(Order.CURRENCY)
-        if not 0 < total <= Decimal(self.payment.amount) / factor:
-            paid = format_cents(self.payment.amount)
-            raise forms.ValidationError(f"Enter more than 0, and at most {paid}, as was paid.")
-        return int(total * factor)
-
-
-def explain_unsent(payment: Payment, total: int, elsewhere: int) -> tuple[int, str]:
-    """Say how the total stands if this click has sent nothing. After a double click, staff see only this message."""
-    asked = f"The total of {format_cents(total)}"
-    refunds = list(payment.refunds.values_list("status", "amount"))  # One query, because a refund may be ending now.
-    missing = total - elsewhere - sum(amount for status, amount in refunds if status == "refunded")
-    refunding = sum(amount for status, amount in refunds if status == "refunding")
-    if missing <= 0:
-        return messages.SUCCESS, f"{asked} is refunded already, so nothing more was sent."
-    if missing <= refunding:
-        return messages.WARNING, f"{asked} is being refunded, and has no result yet. Do not make the refund by hand."
-    return messages.ERROR, f"{asked} is not reached, and nothing was sent. Ask again when no refund is unfinished."
+    def clean_amount_now(self) -> int:
+        """Return cents. The limit is that of the form's own page, so that a second click gets to its explanation."""
+        try:
+            amount = parse_money(self.cleaned_data["amount_now"], Order.CURRENCY)
+        except ValueError:
+            hint = "Enter an amount such as 20 or 12.50, without a separator for thousands."
+            raise forms.ValidationError(f"Nothing was sent. {hint}") from None
+        left = self.payment.amount - self.cleaned_data.get("shown", 0)
+        if not 0 < amount <= left:
+            raise forms.ValidationError(f"Nothing was sent. Enter more than 0, and at most {format_cents(left)}.")
+        return amount
 
 
 def serve_refund_page(request: HttpRequest, payment: Payment, admin_context: dict[str, object]) -> HttpResponse:
     try:
         in_dashboard = sum_dashboard_refunds(payment)
     except httpx.HTTPError:
-        problem = "The processor does not list its refunds, so nothing was sent."
+        problem = "The processor does not list its refunds, so this request has sent nothing."
         messages.error(request, f"{problem} Check the payment's charge id, or try again later.")
         return redirect(f"admin:{Payment._meta.app_label}_payment_changelist")  # noqa: SLF001 - documented by Django
 
     form = RefundForm(request.POST or None, payment)
-    if not form.is_valid():
-        prefetch_related_objects([payment], "refunds")  # So that all sums are of one moment.
-        refunding = sum_refunds(payment, "refunding")
-        context = {
-            "title": f"Refunds of {payment.order}",
-            "form": form,
-            "payment": payment,
-            "paid": format_cents(payment.amount),
-            "refunded": format_cents(sum_refunds(payment, "refunded") + in_dashboard),
-            "refunding": refunding and format_cents(refunding),
-            "elsewhere": in_dashboard and format_cents(in_dashboard),
-            "can_refund": can_refund(payment, in_dashboard),
-        }
-        return TemplateResponse(request, "payments/refund.html", admin_context | context)
+    if form.is_valid():
+        shown, amount = form.cleaned_data["shown"], form.cleaned_data["amount_now"]
+        status = send_refund(payment, amount, own_sum=shown - in_dashboard)
+        sums = read_sums(payment, in_dashboard)
+        level, text = explain_unsent(sums, shown, amount) if status == 409 else OUTCOMES[status]
+        return report(request, level, text.format(format_cents(amount)), sums)
 
-    total = form.cleaned_data["decimal_total"]
+    sums = read_sums(payment, in_dashboard)
+    if form.is_bound and form.cleaned_data.get("shown") != sums.refunded:  # Correcting its amount would not help.
+        return report(request, messages.ERROR, "Nothing was sent, because the page was out of date.", sums)
+    form.initial["shown"] = sums.refunded
+    context = {
+        "title": f"Refunds of {payment.order}",
+        "form": form,
+        "payment": payment,
+        "paid": format_cents(payment.amount),
+        "refunded": format_cents(sums.refunded),
+        "refunding": sums.refunding and format_cents(sums.refunding),
+        "elsewhere": in_dashboard and format_cents(in_dashboard),
+        "left": format_cents(sums.left),
+        "can_refund": can_refund(payment, in_dashboard),
+    }
+    return TemplateResponse(request, "payments/refund.html", admin_context | context)
+
+
+def send_refund(payment: Payment, amount: int, own_sum: int) -> int:
+    """Refund the amount if the shop's own refunds still add up to ``own_sum``, and return the answer's status."""
+    order = str(payment.order_id)
     try:
-        status = refund_order(order=str(payment.order_id), charge=payment.charge, total=total - in_dashboard).status
+        return refund_order(order=order, charge=payment.charge, total=own_sum + amount, refunded=own_sum).status
     except IdempotencyError:  # The sweeper finishes the refund.
-        status = 202
-    level, text = explain_unsent(payment, total, in_dashboard) if status == 409 else MESSAGES[status]
-    messages.add_message(request, level, text)
+        return 202
+
+
+def explain_unsent(sums: Sums, shown: int, amount: int) -> tuple[int, str]:
+    """Say why this click has sent nothing. After a double click, staff see only this, so it tells of the first."""
+    if sums.refunded == shown + amount:
+        return messages.SUCCESS, "A refund of {} was made after you opened the form, so it was not sent again."
+    if sums.refunding == amount:
+        return messages.WARNING, "A refund of {} is being made, so it was not sent again. Do not make it by hand."
+    if sums.refunded != shown:
+        change = f"The refunded sum has changed from {format_cents(shown)} to {format_cents(sums.refunded)}"
+        return messages.ERROR, f"{change}, so this click has sent nothing. Check the refunds below."
+    return messages.ERROR, "Another refund was unfinished, so this click has sent nothing."
+
+
+def report(request: HttpRequest, level: int, text: str, sums: Sums) -> HttpResponse:
+    """Redirect to an empty form, which a reload does not send."""
+    condition = ", if the unfinished refund succeeds" if sums.refunding else ""
+    messages.add_message(request, level, f"{text} Left to refund: {format_cents(sums.left)}{condition}.")
     return redirect(request.path)

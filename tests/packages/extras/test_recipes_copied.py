@@ -58,7 +58,7 @@ from shop.models import Payment
 payment = Payment.objects.get()
 refund = f"/admin/shop/payment/{payment.pk}/refund/"
 print("link", refund in browser.get("/admin/shop/payment/").content.decode())
-print("refund", browser.post(refund, {"decimal_total": "5.00"}, follow=True).status_code, payment.refunded)
+print("refund", browser.post(refund, {"shown": 0, "amount_now": "5"}, follow=True).status_code, payment.refunded)
 pages = ["order/", f"order/{payment.order_id}/change/", f"payment/{payment.pk}/change/"]
 print("admin", *(browser.get(f"/admin/shop/{page}").status_code for page in pages))
 print("styles", bool(finders.find("payments/lists.css")))

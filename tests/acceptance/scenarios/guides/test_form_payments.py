@@ -170,14 +170,16 @@ def test_the_page_of_the_order_says_how_the_payment_has_ended(site, pay, card, w
 
 # --- the refund ---
 
-REFUNDED = "The refund was made"
-REACHED = "is refunded already"
-UNDER_WAY = "is being refunded"
-NOT_REACHED = "is not reached"
-DECLINED = "The refund has failed"
-NOT_SENT = "so nothing was sent"
-UNKNOWN = "The refund has no result yet"
-MESSAGES = (REFUNDED, REACHED, UNDER_WAY, NOT_REACHED, DECLINED, UNKNOWN, NOT_SENT)
+REFUNDED = "EUR was made."
+REACHED = "was made after you opened the form"
+UNDER_WAY = "is being made"
+KEPT_OUT = "Another refund was unfinished"
+CHANGED = "The refunded sum has changed"
+OUT_OF_DATE = "the page was out of date"
+DECLINED = "has failed"
+NOT_SENT = "does not list its refunds"
+UNKNOWN = "has no result yet"
+MESSAGES = (REFUNDED, REACHED, UNDER_WAY, KEPT_OUT, CHANGED, OUT_OF_DATE, DECLINED, UNKNOWN, NOT_SENT)
 
 
 def list_refunds():
@@ -186,33 +188,64 @@ def list_refunds():
 
 @pytest.fixture
 def refund(processor, order):
-    """Send the form, and return how the next page begins its message, or else the form's errors or the status."""
+    """Send the form, and return the words of the next page's message, or else the form's errors or the status."""
     payment = Payment.objects.create(order=order, amount=order.amount, status="paid", charge="ch_1")
     staff = User.objects.create(username="staff", is_staff=True)
     staff.user_permissions.set(Permission.objects.filter(content_type__app_label="payments"))
 
-    def refund(total=10_00, field="decimal_total"):
-        typed = total if isinstance(total, str) else Decimal(total) / 100
+    def refund(amount=10_00, shown=0, form=None):
+        typed = amount if isinstance(amount, str) else Decimal(amount) / 100
+        form = form or {"amount_now": typed, "shown": shown}
         client = Client()
         client.force_login(staff)
-        page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", {field: typed}, follow=True)
+        page = client.post(f"/admin/payments/payment/{payment.pk}/refund/", form, follow=True)
         if page.status_code != 200:
             return page.status_code
-        said = [words for words in MESSAGES if words in page.text]
+        refund.message = " ".join(map(str, page.context["messages"]))
+        said = [words for words in MESSAGES if words in refund.message]
         return said[0] if said else list(page.context["form"].errors)
 
     return refund
 
 
-def test_a_repeated_total_refunds_nothing_more_and_a_higher_one_refunds_the_rest(refund, processor):
-    assert [refund(), refund(), refund(15_00), refund()] == [REFUNDED, REACHED, REFUNDED, REACHED]
-    assert (processor.asked, read_status()) == ([(10_00, "ch_1"), (5_00, "ch_1")], "paid")
+def test_each_form_refunds_the_typed_amount_once(refund, processor):
+    assert [refund(), refund(), refund(shown=10_00), refund(shown=10_00)] == [REFUNDED, REACHED] * 2
+    assert [refund(22_00, shown=20_00), refund(22_00, shown=20_00), refund()] == [REFUNDED, REACHED, CHANGED]
+    assert (processor.asked, read_status()) == ([(10_00, "ch_1"), (10_00, "ch_1"), (22_00, "ch_1")], "paid")
 
 
-def test_a_refund_in_the_dashboard_counts_towards_the_total(refund, processor):
+def test_a_refund_in_the_dashboard_counts_towards_the_shown_sum(refund, processor):
     processor.executed["by hand"] = (10_00, "ch_1")
-    assert [refund(), refund(15_00), refund(15_00)] == [REACHED, REFUNDED, REACHED]
-    assert processor.asked == [(5_00, "ch_1")]
+    assert [refund(), refund(15_00), refund(15_00, shown=10_00)] == [REACHED, CHANGED, REFUNDED]
+    assert processor.asked == [(15_00, "ch_1")]
+
+
+def test_a_colleagues_refund_just_before_the_lock_keeps_another_amount_from_being_sent(refund, processor, monkeypatch):
+    begin = refunds.begin
+
+    def let_a_colleague_pass(*arguments):
+        monkeypatch.setattr(refunds, "begin", begin)
+        assert on_another_connection(lambda: refund(3_00)) == REFUNDED
+        return begin(*arguments)
+
+    monkeypatch.setattr(refunds, "begin", let_a_colleague_pass)
+    assert (refund(), processor.asked) == (CHANGED, [(3_00, "ch_1")])
+
+
+def test_each_message_of_a_refund_names_what_is_left(refund, processor):
+    processor.faults = ["decline"]
+    assert (refund(), "Left to refund: 42.00 EUR." in refund.message) == (DECLINED, True)
+    for amount, words in ((10_00, REFUNDED), (10_00, REACHED), (7_00, CHANGED), ("all", OUT_OF_DATE)):
+        assert (refund(amount), "Left to refund: 32.00 EUR." in refund.message) == (words, True)
+    processor.faults = ["lost answer"]
+    for amount, words in ((2_00, UNKNOWN), (2_00, UNDER_WAY), (7_00, KEPT_OUT)):
+        assert (refund(amount, shown=10_00), "Left to refund: 30.00 EUR, if" in refund.message) == (words, True)
+
+
+def test_a_caller_that_names_only_a_total_refunds_what_is_missing_of_it(refund, processor, order):
+    answers = [refunds.refund_order(order=str(order.pk), charge="ch_1", total=total) for total in (5_00, 15_00, 15_00)]
+    assert [answer.status for answer in answers] == [201, 201, 409]
+    assert processor.asked == [(5_00, "ch_1"), (10_00, "ch_1")]
 
 
 def test_nothing_is_refunded_while_the_processor_does_not_list_its_refunds(refund, processor, monkeypatch):
@@ -220,17 +253,24 @@ def test_nothing_is_refunded_while_the_processor_does_not_list_its_refunds(refun
     assert (refund(), processor.asked) == (NOT_SENT, [])
 
 
-@pytest.mark.parametrize("total", [0, -1, 42_01, "all", "1,50", "1.000", "0.001", "NaN", "1e999999999"])
-def test_a_total_that_was_not_paid_is_refused(refund, processor, total):
-    assert (refund(total), processor.asked) == (["decimal_total"], [])
+def test_an_amount_that_is_unclear_or_not_left_is_refused(refund, processor, subtests):
+    processor.executed["by hand"] = (10_00, "ch_1")
+    unclear = ["1,000", "1.000", "1 0", "1.0,0", "0.001", "20 $", "20 ct", "5-", "all", "NaN", "1e1", "€", ""]
+    for typed in ["0", "-1", "32.01", *unclear]:
+        with subtests.test(typed):
+            assert (refund(typed, shown=10_00), processor.asked) == (["amount_now"], [])
 
 
-def test_the_form_of_a_tab_that_has_asked_for_cents_is_refused(refund, processor):
-    assert (refund("20", field="total"), processor.asked) == (["decimal_total"], [])
+@pytest.mark.parametrize("form", [{"total": "20"}, {"decimal_total": "20"}, {"amount_now": "20"}])
+def test_a_form_without_the_shown_sum_refunds_nothing(refund, processor, form):
+    assert (refund(form=form), processor.asked) == (OUT_OF_DATE, [])
 
 
-@pytest.mark.parametrize(("typed", "cents"), [("20.00", 20_00), ("20", 20_00), ("19.99", 19_99), ("0.29", 29)])
-def test_the_total_is_typed_in_euros(refund, processor, typed, cents):
+@pytest.mark.parametrize(
+    ("typed", "cents"),
+    [("20", 20_00), ("20,00", 20_00), ("20 €", 20_00), ("€0.29", 29), ("1,5", 1_50), (" 19.99 eur", 19_99)],
+)
+def test_the_amount_of_a_refund_is_typed_in_euros(refund, processor, typed, cents):
     assert (refund(typed), processor.asked) == (REFUNDED, [(cents, "ch_1")])
 
 
@@ -244,7 +284,7 @@ def test_only_a_paid_charge_can_be_refunded(refund, processor, order, change):
 def test_a_second_refund_is_refused_while_the_bank_works(refund, processor):
     second = []
     processor.faults = [lambda: second.append(on_another_connection(lambda: refund(20_00)))]
-    assert (refund(), second) == (REFUNDED, [NOT_REACHED])
+    assert (refund(), second) == (REFUNDED, [KEPT_OUT])
     assert processor.asked == [(10_00, "ch_1")]
 
 
@@ -261,16 +301,17 @@ def test_a_pending_refund_keeps_others_out_until_the_job_settles_it(refund, proc
     Payment.objects.update(charge="slow")
     assert refund() == UNKNOWN
     jobs.settle_payments()
-    assert refund(20_00) == NOT_REACHED
+    assert refund(20_00) == KEPT_OUT
     processor.slow_status = at_the_bank
     jobs.settle_payments()
     assert list_refunds() == [(10_00, status)]
 
 
 def test_a_refund_that_fails_after_it_was_booked_is_reversed_once_and_can_be_made_up(refund, processor, caplog):
-    assert [refund(3_00), refund(5_00)] == [REFUNDED, REFUNDED]
+    assert [refund(3_00), refund(2_00, shown=3_00)] == [REFUNDED, REFUNDED]
     processor.returned.add(OrderRefund.objects.get(amount=3_00).attempt)
-    assert [refund(10_00), refund(10_00)] == [REFUNDED, REACHED]
+    assert refund(8_00, shown=5_00) == CHANGED
+    assert [refund(8_00, shown=2_00), refund(8_00, shown=2_00)] == [REFUNDED, REACHED]
     assert list_refunds() == [(3_00, "failed"), (2_00, "refunded"), (8_00, "refunded")]
     revenue = LedgerEntry.objects.filter(account__kind="revenue").order_by("pk")
     assert [entry.amount for entry in revenue] == [-3_00, -2_00, 3_00, -8_00]

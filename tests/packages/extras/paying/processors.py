@@ -1,5 +1,6 @@
 """The example's recipes for any processor, and the tutorial's."""
 
+import re
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from decimal import Decimal
@@ -21,6 +22,7 @@ from example_project.payments.models import Account, CardPayment, Order, OrderRe
 from .banks import REFUNDED_BY_HAND, Processor
 from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
+from .staff import Colleagues, SentAnotherAmount
 from .visit import CannotTryAgain, MovedTwice, PaidUnseenAmount
 
 GUIDE = "docs/how-to/payments.md"
@@ -173,6 +175,9 @@ class AdminDesk(RefundDesk):
     model: type = Order
     amount: int = 500
 
+    def receive(self, seed):
+        return Colleagues(self, seed)
+
     def place_order(self, owner):
         order = Order.objects.create(owner=owner, amount=PRICE)
         Payment.objects.create(order=order, amount=PRICE, status="paid", charge=CHARGE)
@@ -188,9 +193,17 @@ class AdminDesk(RefundDesk):
             page.append((refund.amount, {"refunded": "succeeded", "failed": "failed"}.get(refund.status, unfinished)))
         return page
 
-    def press(self, browser, order, key, total):
+    def open_form(self, browser, order):
+        """Return the sum in the form's hidden field, or None if the page has no form."""
+        page = browser.get(reverse("admin:refund_payment", args=[order.payment.pk]))
+        assert page.status_code == 200
+        found = re.search(r'name="shown" value="(\d+)"', page.text)
+        return int(found[1]) if found else None
+
+    def press(self, browser, order, key, form):
+        shown, amount = form
         url = reverse("admin:refund_payment", args=[order.payment.pk])
-        return browser.post(url, {"decimal_total": Decimal(total) / 100})
+        return browser.post(url, {"shown": shown, "amount_now": Decimal(amount) / 100})
 
     def run_jobs(self):
         jobs.settle_payments()
@@ -204,6 +217,22 @@ class AdminDesk(RefundDesk):
 
 def refund_in_the_admin(project):
     return AdminDesk(make_bank_of_the_example(project, RefundingProcessor))
+
+
+def refund_that_ignores_the_shown_sum(project):
+    begin = refunds.begin
+    project.monkeypatch.setattr(refunds, "begin", lambda *arguments: begin(*arguments[:-1]))
+    return refund_in_the_admin(project)
+
+
+def refund_that_adds_to_the_present_sum(project):
+    begin = refunds.begin
+
+    def add(order, charge, attempt, total, refunded):
+        return begin(order, charge, attempt, Payment.objects.get().refunded + total - refunded)
+
+    project.monkeypatch.setattr(refunds, "begin", add)
+    return refund_in_the_admin(project)
 
 
 # Top-ups and billing
@@ -339,5 +368,7 @@ FAILING = [
     (any_processor_that_inserts_after_the_charge, MovedTwice),
     (any_processor_that_ignores_the_shown_amount, PaidUnseenAmount),
     (with_the_order_as_its_key, CannotTryAgain),
+    (refund_that_ignores_the_shown_sum, SentAnotherAmount),
+    (refund_that_adds_to_the_present_sum, MovedTwice),
 ]
 PLAYED = {(GUIDE, "payments.pay_order"), (TUTORIAL, "payments.pay_order")}

@@ -1,11 +1,17 @@
-"""Staff who refund a paid order, and who send the total that they mean again and again."""
+"""Staff who refund a paid order, and who send their forms again and again."""
 
+from contextlib import closing
+from multiprocessing import get_context
 from uuid import uuid4
 
 from .banks import REFUNDED_BY_HAND
 from .visit import CannotTryAgain, LeftOpen, MovedTwice, Visit, log_in
 
 MADE = ("pending", "succeeded")
+
+
+class SentAnotherAmount(AssertionError):
+    """The bank has refunded an amount that nobody has typed."""
 
 
 def list_made(refunds):
@@ -89,3 +95,47 @@ class Staff(Visit):
     def kill_a_worker(self):
         form = self.fill_in_form()
         self.kill(lambda: self.send(*form))
+
+
+class Colleagues(Staff):
+    """Two members of staff, each with a session, who type the amount that their page shows to be missing."""
+
+    PART = 130
+    """What one of them types while the other asks for all that is missing."""
+
+    def __init__(self, shop, seed):
+        super().__init__(shop, seed)
+        self.members = [self.browser, log_in("colleague", is_staff=True, is_superuser=True)]
+
+    def list_actions(self):
+        return super().list_actions() | {self.leave_a_tab_open: 2, self.refund_in_two_tabs: 2}
+
+    def check_ledger(self):
+        super().check_ledger()
+        typed = {amount for _, (_, _, amount) in self.sent}
+        if not {amount for amount, _ in self.bank.list_refunds()} <= typed | {REFUNDED_BY_HAND}:
+            raise SentAnotherAmount(self.bank.list_refunds(), typed)
+
+    def fill_in_form(self, member=None, most=None):
+        """If the page has no form, or nothing is missing, return the form of the latest tab."""
+        member = member or self.random.choice(self.members)
+        shown = self.shop.open_form(member, self.order)
+        if shown is not None and shown < self.meant:
+            self.sent.append((str(uuid4()), (member, shown, min(self.meant - shown, most or self.meant))))
+        return self.sent[-1]
+
+    def send(self, key, content):
+        member, shown, amount = content
+        return self.shop.press(member, self.order, key, (shown, amount))
+
+    def leave_a_tab_open(self):
+        self.fill_in_form()
+
+    def refund_in_two_tabs(self):
+        """Both press at once, for the same amount or for different ones."""
+        first, second = self.members
+        with closing(get_context("fork").SimpleQueue()) as places:
+            forms = [self.fill_in_form(first), self.fill_in_form(second, self.random.choice([None, self.PART]))]
+            places.put(0)
+            places.put(1)
+            self.race(lambda: self.send(*forms[places.get()]))
