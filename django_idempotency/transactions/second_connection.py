@@ -6,6 +6,8 @@ limit: cut off, it might have committed, and its key would be interrupted althou
 
 The probe's limit needs the driver's socket, so on MariaDB and MySQL only connecting has one. The look-up of a host's
 name has none, and each address of the host gets the limit for connecting anew.
+
+The connection stays open as long as Django's own, unless the project has a receiver of ``connection_created``.
 """
 
 import socket
