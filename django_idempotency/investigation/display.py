@@ -13,7 +13,7 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
-from ..core.causes import Cause
+from ..core.causes import Cause, was_rolled_back
 from ..core.headers import GIVEN_UP
 from ..core.progress import StepKind, given_up_in, has_answered, was_never_executed
 from ..core.scope import WITHOUT_KEY, endpoint_of
@@ -117,6 +117,17 @@ def describe_given_up(key: IdempotencyKey) -> list[str]:
         elif any(step.get("declined") for step in key.steps or ()):
             reasons = given_up_in(read_progress(key.pk, key.operation, key.parameters, key.steps)[0])
     return [_("We gave up, because %s.") % reason for reason in reasons]
+
+
+def describe_rollback(key: IdempotencyKey) -> str:
+    """Say that the transaction of an interrupted request was rolled back. Return nothing unless its worker saw that."""
+    if not was_rolled_back(key.held_reason):
+        return ""
+    text = _(
+        "Its transaction on the database “%s” was rolled back. A call to another system, or a write to another "
+        "database, may still have happened."
+    )
+    return text % key.database
 
 
 def describe_scope(key: IdempotencyKey) -> str:

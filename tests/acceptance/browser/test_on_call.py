@@ -121,10 +121,16 @@ def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, brow
     pass_preview(browser)
     browser.look(tmp_path, "result")
     assert json.loads(browser.one(".idempotency-preview pre").text) == {"charge": "ch_1"}
-    assert "went through" in browser.one(".tell").text
+    assert browser.all(".idempotency-preview pre")[1].text == "id, amount"
+    assert ("was not tried" in browser.one(".idempotency-preview").text, browser.all(".tell")) == (True, [])
     assert not LogEntry.objects.filter(object_id=str(keys["refused"].pk)).exists()
     assert "“id” is missing" in submit(browser)
     browser.look(tmp_path, "error")
+    browser.open(f"{LIST}{keys['refused'].pk}/change/")
+    browser.look(tmp_path, "rejected")
+    history = browser.one("#content").text
+    assert ("Rejected: " in history, "Recorded that" in history) == (True, False)
+    assert keys["refused"].held_reason in history
     browser.open(f"{LIST}{keys['refused'].pk}/failed/")
     browser.look(tmp_path, "failed")
     assert "Leave it empty" in browser.one(".idempotency-decision").text

@@ -10,6 +10,7 @@ from django.contrib.auth.models import Permission, User
 from django.test import Client
 
 from django_idempotency import IdempotencyError
+from django_idempotency.core.causes import note_interruption
 from django_idempotency.core.keys_and_ids import record_id
 from django_idempotency.storage.contents import write_request_line
 from example_project.payments import operations, refunds
@@ -85,8 +86,12 @@ def test_the_preview_shows_that_a_mistyped_status_leaves_the_payment_open(browse
     body, headers = {"card": "good", "amount": 20_00}, {"Idempotency-Key": KEY}
     log_in(order.owner).post(f"/api/orders/{order.pk}/pay/", body, "application/json", headers=headers)
     let_time_pass()
+    decide(browser, record(), "succeeded", result='{"idd": "ch_1", "status": "succeeded"}')
+    browser.look(tmp_path, "missing")
+    shown = browser.one(".idempotency-preview").text
+    assert ("“id” is missing" in shown, "Done once" in shown) == (True, False)
     for typed, status, verdict in (
-        ("succeeded", "201 Created", "Done once"),
+        ("succeeded", "201 Created", "was not tried"),
         ("succeded", "202 Accepted", "still open"),
     ):
         decide(browser, record(), "succeeded", result=f'{{"id": "ch_1", "status": "{typed}"}}')
@@ -145,6 +150,15 @@ def test_the_dashboard_leads_to_an_interrupted_request(browser, interrupted, tmp
     assert browser.one("#attention").text == "1 request was interrupted"
     browser.follow(browser.one("#interrupted a"))
     assert str(interrupted.pk) in browser.one("#result_list tbody a").get_attribute("href")
+
+
+def test_the_page_of_an_interrupted_request_says_that_it_was_rolled_back(browser, interrupted, tmp_path):
+    interrupted.held_reason = note_interruption("the view has raised KeyError", is_rolled_back=True)
+    interrupted.save(update_fields=["held_reason"])
+    browser.open(page_of(interrupted))
+    browser.look(tmp_path, "rolled-back")
+    said = browser.one("[aria-labelledby=verdict]").text
+    assert ("was rolled back" in said, "A call to another system" in said) == (True, True)
 
 
 def test_resume_says_why_an_interrupted_request_stays(browser, interrupted, tmp_path):

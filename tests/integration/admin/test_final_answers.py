@@ -14,6 +14,7 @@ from django.urls import reverse
 from django_idempotency.admin import references
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, operation
+from django_idempotency.storage.causes import cause_of_claim
 from tests.support.databases.records import stored_response
 from tests.support.payments.mistyped import book_charge
 from tests.support.payments.outside import held, takes_no_keys
@@ -63,7 +64,7 @@ def preview_result(person, key, result="{}"):
 
 @pytest.mark.parametrize("encryption", [{}, {"ENCRYPTION_KEYS": ["k" * 32]}], ids=["plain", "encrypted"])
 @pytest.mark.parametrize(("result", "status"), [('"paid"', "201 Created"), ('"payd"', "202 Accepted")])
-def test_the_preview_of_a_result_has_the_status_and_the_verdict_that_follow(
+def test_the_preview_of_a_result_has_the_status_that_follows_and_only_a_verdict_that_warns(
     person, no_operations, outside, settings, encryption, result, status
 ):
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | encryption
@@ -77,7 +78,8 @@ def test_the_preview_of_a_result_has_the_status_and_the_verdict_that_follow(
     preview = preview_result(person, key, result)
     assert preview.values[-1][1] == status
     assert status in told(decide(person, key, "succeeded", result=result))
-    assert person.get(page_of(key)).context["verdict"] == preview.verdict
+    verdict = person.get(page_of(key)).context["verdict"]
+    assert preview.verdict == (None if status == "201 Created" else verdict)
 
 
 @pytest.mark.parametrize("step", ["finish", "phase", "call"])
@@ -95,7 +97,7 @@ def test_the_preview_of_a_result_takes_no_step_and_saves_nothing(person, no_oper
 
     key = held(pay)
     before = IdempotencyKey.objects.values().get()
-    assert (preview_result(person, key).verdict is None) == (step != "finish")
+    assert (preview_result(person, key).values[-1][1] == "201 Created") == (step == "finish")
     assert (effect.call_count, len(outside.sent), Group.objects.count()) == (0, 1, 0)
     assert IdempotencyKey.objects.values().get() == before
 
@@ -110,7 +112,7 @@ def test_the_preview_runs_no_code_of_an_operation_that_has_not_allowed_it(person
         return op.finish(dict)
 
     key = held(pay)
-    assert (preview_result(person, key).verdict, send_mail.call_count) == (None, 0)
+    assert ("No step was tried" in preview_result(person, key).outlook, send_mail.call_count) == (True, 0)
     decide(person, key, "succeeded", result="{}")
     assert send_mail.call_count == 1
 
@@ -125,11 +127,46 @@ def test_the_preview_names_the_error_of_the_operation_without_its_text(person, n
     assert ("ValueError" in page, "ann@example.com" in page, "Tell them" in page) == (True, False, False)
 
 
+def test_the_preview_promises_no_success_of_a_step_that_it_has_not_tried(person):
+    page = send_first_step(person, held(book_charge), "succeeded", result='{"idd": "ch_3"}').text
+    assert ("was not tried" in page, "Done once" in page, "went through" in page) == (True, False, False)
+
+
+@pytest.mark.parametrize(("member", "is_named"), [("id", True), ("ann@example.com", False)])
+def test_the_preview_names_a_member_that_the_trial_has_missed(person, no_operations, outside, member, is_named):
+    @operation("tests.pay", preview=True)
+    def pay(op):
+        charge_id = op.call("send", outside.send)[member]
+        return op.finish(lambda: charge_id)
+
+    outlook = preview_result(person, held(pay), '{"idd": "ch_3"}').outlook
+    assert ("KeyError" in outlook, f"“{member}” is missing" in outlook) == (True, is_named)
+
+
+@pytest.mark.parametrize("worker_is_gone", [False, True])
+def test_rejected_results_read_as_rejected_and_the_first_cause_stays(person, worker_is_gone):
+    key = held(book_charge)
+    if worker_is_gone:
+        IdempotencyKey.objects.update(held_reason=None, held_at=None)
+    causes = IdempotencyKey.objects.values_list(cause_of_claim(), flat=True)
+    cause = causes.get()
+    for result in ('{"idd": "ch_3"}', '{"di": "ch_3"}'):
+        decide(person, now(key), "succeeded", result=result)
+    page = person.get(page_of(key)).text
+    assert (page.count("Rejected: "), "KeyError" in page, "Recorded that" in page) == (2, True, False)
+    assert causes.get() == cause
+    if not worker_is_gone:
+        assert (now(key).held_reason.stored, now(key).held_at) == (key.held_reason.stored, key.held_at)
+    decide(person, now(key), "succeeded", result='{"id": "ch_3"}')
+    page = person.get(page_of(key)).text
+    assert (page.count("Rejected: "), page.count("Recorded that the call succeeded")) == (2, 1)
+
+
 @pytest.mark.parametrize("name", ["tests.unknown", "tests.book_charge"])
 def test_the_preview_promises_no_answer_if_the_code_does_not_fit_the_record(person, name):
     key = held(takes_no_keys)
     IdempotencyKey.objects.update(operation=name)
-    assert preview_result(person, key).verdict is None
+    assert "201 Created" not in str(preview_result(person, key).values)
 
 
 @pytest.mark.parametrize("send", [decide, send_first_step])
