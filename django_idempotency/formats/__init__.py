@@ -39,4 +39,5 @@ Today's code writes format 11, which adds:
 - A fingerprint covers the headers of Precognition, so the retry of an older request that had them gets 422.
 - A deferred message may be a task of ``django.tasks``, and a staged one with options of its backend has a kind of its
   own. Format 10 cannot read these, and leaves them unsent.
+- A task has the scope of its request, in a new column. Format 10 leaves it empty, and its ``forget`` does not clear it.
 """

@@ -32,13 +32,17 @@ def find_own_record(task: StagedTask, records: Mapping[UUID, IdempotencyKey]) ->
     return record if record is not None and record.claimed_at <= task.staged_at + _CLOCKS_DIFFER else None
 
 
-def describe_origin(task: StagedTask, record: IdempotencyKey | None) -> str:
+def describe_origin(task: StagedTask, record: IdempotencyKey | None, *, may_name_caller: bool = True) -> str:
     """Say which request has started the task.
 
     :param record: what ``find_own_record`` has returned.
+    :param may_name_caller: whether the reader may see the caller and the endpoint without that record.
     """
     if record is not None:
         return describe_for_list(record, format_exact_time(record.claimed_at))
     if task.record_id is None:
         return pgettext("idempotency", "unknown")
+    if task.scope and may_name_caller:
+        # In the words of a record, which shorten a credential.
+        return _("%s; its record is gone") % describe_for_list(IdempotencyKey(scope=task.scope))
     return _("record not found; it may have expired")

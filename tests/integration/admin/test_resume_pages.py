@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from unittest.mock import Mock, patch
+from uuid import UUID
 
 import pytest
 from django.contrib import admin
@@ -14,6 +15,7 @@ from django_idempotency.core.causes import Cause
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import resuming
 from django_idempotency.storage.ages import SLOT_SCOPE
+from django_idempotency.storage.base import NEVER
 from tests.support.databases.records import claim
 from tests.support.databases.reviews import ids_in_review, in_review
 
@@ -69,7 +71,8 @@ def test_a_viewer_cannot_resume():
 @pytest.mark.parametrize("query", ["system=gone", "operation=%00", "cause=gone", "older_than=x", "state=sealed"])
 def test_a_filter_with_an_unknown_value_resumes_nothing(person, query):
     key = in_review(system=None)
-    assert person.post(f"{RESUME}?{query}", ALL).status_code in (302, 400)
+    fields = dict(person.get(RESUME).context["selection"]) | ALL
+    assert person.post(f"{RESUME}?{query}", fields).status_code in (302, 400)
     assert ids_in_review() == {key.pk}
 
 
@@ -86,7 +89,7 @@ def test_select_all_counts_and_resumes_the_keys_beyond_the_last_page(person, mon
     page = person.get(LIST)
     assert "Select all 3 " in page.text
     assert page.context["cl"].paginator.num_pages == 2
-    person.post(RESUME, ALL)
+    confirm(person, person.get(RESUME))
     assert ids_in_review() == set()
 
 
@@ -95,7 +98,7 @@ def test_an_action_that_runs_out_of_time_offers_to_resume_the_others(person, mon
     for _ in range(3):
         in_review()
     with patch.object(resume_pages, "MOST_SECONDS", 0):
-        page = person.post(RESUME, ALL)
+        page = confirm(person, person.get(RESUME))
     assert "Resumed 2 keys." in page.text
     assert page.context["title"] == "Resume 1 key"
     confirm(person, page)
@@ -105,7 +108,7 @@ def test_an_action_that_runs_out_of_time_offers_to_resume_the_others(person, mon
 def test_no_key_is_resumed_without_its_history(person, monkeypatch):
     key = in_review()
     monkeypatch.setattr(LogEntry.objects, "bulk_create", Mock(side_effect=OperationalError))
-    assert "The database failed" in person.post(RESUME, ALL).text
+    assert "The database failed" in confirm(person, person.get(RESUME)).text
     assert ids_in_review() == {key.pk}
 
 
@@ -121,3 +124,58 @@ def test_actions_of_the_whole_site_get_no_keys(person, monkeypatch):
     monkeypatch.setitem(admin.site._actions, "export_rows", lambda *_: None)
     in_review()
     assert "export_rows" not in person.get(LIST).text
+
+
+@pytest.mark.parametrize("lacks_reason_at_first", [False, True])
+def test_keys_that_come_to_need_a_decision_while_the_page_is_open_are_not_resumed(person, lacks_reason_at_first):
+    for _ in range(4):
+        in_review()
+    page = person.get(RESUME)
+    later = {in_review(age=timedelta(days=1)).pk for _ in range(12)}
+    if lacks_reason_at_first:
+        page = confirm(person, page, reason="")
+    assert page.context["title"] == "Resume 4 keys"
+    assert "Resumed 4 keys." in confirm(person, page).text
+    assert ids_in_review() == later
+
+
+def test_a_key_that_was_taken_over_while_the_page_is_open_is_not_resumed(person):
+    key = in_review(owner_token=UUID(int=1))
+    page = person.get(RESUME)
+    IdempotencyKey.objects.update(owner_token=UUID(int=2))
+    assert "Nothing was done" in confirm(person, page).text
+    assert ids_in_review() == {key.pk}
+
+
+def test_a_form_that_names_no_keys_only_asks(person):
+    key = in_review()
+    assert person.post(RESUME, ALL).context["title"] == "Resume 1 key"
+    assert ids_in_review() == {key.pk}
+
+
+def test_more_keys_than_fit_into_the_form_are_counted_and_left(person, monkeypatch):
+    monkeypatch.setattr(resume_pages, "MOST_KEYS", 2)
+    newest, *_ = (in_review(age=timedelta(hours=hours)) for hours in (1, 2, 3))
+    page = person.get(RESUME)
+    assert (page.context["title"], "selected again afterwards: 1" in page.text) == ("Resume 2 keys", True)
+    confirm(person, page)
+    assert ids_in_review() == {newest.pk}
+
+
+def test_a_tab_whose_key_is_finished_does_not_count_the_key_of_another_tab(person):
+    finished, other = in_review(), in_review()
+    first, second = ask(person, finished), ask(person, other)
+    IdempotencyKey.objects.filter(pk=finished.pk).delete()
+    for _ in range(2):  # a double click
+        assert "Resumed 1 key." in confirm(person, second).text
+    said = confirm(person, first).text
+    assert ("Resumed 1 key." in said, "None of these keys" in said) == (False, True)
+
+
+def test_a_tab_whose_key_is_finished_does_not_count_an_earlier_resuming_of_it(person):
+    key = in_review()
+    confirm(person, ask(person, key))
+    IdempotencyKey.objects.update(sweep_after=NEVER)
+    page = ask(person, key)
+    IdempotencyKey.objects.all().delete()
+    assert "Resumed 1 key." not in confirm(person, page).text

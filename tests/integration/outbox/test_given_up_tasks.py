@@ -2,11 +2,13 @@
 
 import json
 import re
+from contextlib import suppress
 from datetime import timedelta
 from html import unescape
 from uuid import uuid4
 
 import pytest
+from django import tasks
 from django.contrib.admin.models import LogEntry
 from django.contrib.auth.models import Permission, User
 from django.db import DatabaseError, connection
@@ -18,9 +20,10 @@ from django.utils import timezone
 from django_idempotency import failpoints
 from django_idempotency.admin import outbox_pages
 from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
+from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.monitoring.gauges import gauges
-from django_idempotency.outbox import staged_tasks
+from django_idempotency.outbox import stage, staged_tasks
 from django_idempotency.outbox.queues.base import TAKEN
 from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery import task_decisions
@@ -35,6 +38,10 @@ pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 KEYS = "/admin/django_idempotency/idempotencykey/"
 LIST = f"{KEYS}outbox/"
 REASON = "No <b>mail</b> came."
+
+
+@tasks.task
+def greet(): ...
 
 
 def sweep():
@@ -196,12 +203,14 @@ def read_request(client):
     return shown
 
 
-def test_the_list_names_the_request_only_while_its_record_is_there(task, operator):
+def test_the_list_links_to_the_record_while_it_is_there_and_names_the_caller_afterwards(task, operator):
     record = IdempotencyKey.objects.get()
     assert f'<a href="{KEYS}{record.pk}/change/">Pay, ann, ' in read_request(operator)
     IdempotencyKey.objects.update(claimed_at=F("claimed_at") + timedelta(days=2))  # The key was used anew.
-    assert read_request(operator).startswith("record not found")
+    assert read_request(operator) == "Pay, ann; its record is gone"
     IdempotencyKey.objects.all().delete()
+    assert read_request(operator) == "Pay, ann; its record is gone"
+    StagedTask.objects.update(scope=None)  # as in format 10
     assert read_request(operator).startswith("record not found")
     StagedTask.objects.update(record_id=None)  # as in format 9
     assert read_request(operator) == "unknown"
@@ -214,11 +223,58 @@ def test_the_list_names_the_request_only_while_its_record_is_there(task, operato
         ("has_view_permission", lambda self, request, obj=None: obj is None),
     ],
 )
-def test_the_pages_show_nothing_of_a_record_that_the_project_hides(task, operator, monkeypatch, method, hiding):
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_the_pages_show_nothing_of_a_record_that_the_project_hides(
+    task, operator, monkeypatch, method, hiding, is_pruned
+):
+    if is_pruned:
+        IdempotencyKey.objects.all().delete()
     monkeypatch.setattr(IdempotencyKeyAdmin, method, hiding)
     for address in (LIST, f"{LIST}{task.pk}/send/"):
         page = operator.get(address).text
         assert (str(task.pk) in page, str(task.record_id) in page, "Pay, ann" in page) == (True, False, False)
+
+
+def test_a_task_shows_no_more_of_a_credential_than_its_record_did(task, operator):
+    StagedTask.objects.update(scope="auth.user:5/sk_live_0123456789abcdefghij shop.pay:POST")
+    IdempotencyKey.objects.all().delete()
+    assert read_request(operator).startswith("Pay, user 5/")
+    assert "abcdefghij" not in operator.get(LIST).text + operator.get(f"{LIST}{task.pk}/send/").text
+
+
+def test_the_page_of_a_request_names_its_own_given_up_tasks(celery_shop, task):
+    other, viewer = give_up(celery_shop), staff("view")
+    address = f"{KEYS}{task.record_id}/change/"
+    page = viewer.get(address).text
+    assert f'<a href="{LIST}#task-{task.pk}">shop.notify {task.pk}</a>' in page
+    assert str(other.pk) not in page
+    IdempotencyKey.objects.update(claimed_at=F("claimed_at") + timedelta(days=2))  # The key was used anew.
+    assert str(task.pk) not in viewer.get(address).text
+
+
+def test_forget_clears_the_caller_and_the_endpoint_and_keeps_the_task(celery_shop, task, operator):
+    IdempotencyKey.objects.all().delete()
+    assert "task" not in command("forget", "--scope", "Ann")[0]
+    assert "of 1 task would be forgotten" in command("forget", "--scope", "ann", "--dry-run")[0]
+    assert read_request(operator).startswith("Pay, ann")
+    said, failure = command("forget", "--scope", "ann")
+    assert ("of 1 task are forgotten" in said, failure, StagedTask.objects.get().scope) == (True, None, None)
+    assert read_request(operator).startswith("record not found")
+    decide(operator, task, "send")
+    sweep()
+    assert celery_shop.sent == ["secret"]
+
+
+def test_a_staged_task_has_the_scope_of_its_request_in_any_script(celery_shop):
+    @once(name="shop.pay_in_any_script", key=lambda: "one", tenant=lambda: "Анна😀")
+    def pay():
+        stage(greet)
+
+    failpoints.arm("before_hooks:raise")
+    with suppress(failpoints.FailpointReached):
+        pay()
+    assert StagedTask.objects.get().scope == IdempotencyKey.objects.get().scope
+    assert "Анна😀" in StagedTask.objects.get().scope
 
 
 def test_the_shell_lists_tasks_and_finishes_those_that_it_names(celery_shop, operator, caplog):

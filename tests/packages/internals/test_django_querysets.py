@@ -1,6 +1,11 @@
 from django.contrib.auth.models import Group
 
-from django_idempotency.internals.django.querysets import delete_without_signals, named_database, read_uncached
+from django_idempotency.internals.django.querysets import (
+    delete_without_signals,
+    is_filtered,
+    named_database,
+    read_uncached,
+)
 
 
 def test_rows_are_deleted_by_one_statement_without_being_read(db, django_assert_num_queries):
@@ -20,3 +25,9 @@ def test_read_uncached_asks_the_database_although_the_queryset_has_its_rows(db):
     assert list(names) == []
     Group.objects.create(name="new")
     assert read_uncached(names) == ["new"]
+
+
+def test_a_queryset_is_filtered_only_if_it_has_a_condition():
+    groups = Group.objects.order_by("name")
+    narrowed = [groups.filter(name="a"), groups.exclude(name="a"), groups.none()]
+    assert [is_filtered(rows) for rows in (groups, *narrowed)] == [False, True, True, True]

@@ -51,6 +51,8 @@ def plant_and_search(code, folder):
         assert planted["statuses"] == STATUSES, worker.log.read_text()
         dump = read_dump(worker)
         messages = worker.ask("count_tasks")
+        if code == ROOT:
+            assert "mailing:POST" in worker.ask("read_scopes_of_tasks")[0], "the dump has the scope of a task"
     assert len(planted["tokens"]) == len(STATUSES) + 2, "the function and the task"
     assert planted["hashes"]
     assert PIN.encode() not in dump

@@ -108,6 +108,10 @@ def count_tasks():
     return apps.get_model("django_idempotency", "StagedTask").objects.count()
 
 
+def read_scopes_of_tasks():
+    return list(apps.get_model("django_idempotency", "StagedTask").objects.values_list("scope", flat=True))
+
+
 def add_order():
     model = import_module("shop.reserved").Order
     if model._meta.db_table not in connection.introspection.table_names():
