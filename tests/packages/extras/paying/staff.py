@@ -106,9 +106,15 @@ class Colleagues(Staff):
     def __init__(self, shop, seed):
         super().__init__(shop, seed)
         self.members = [self.browser, log_in("colleague", is_staff=True, is_superuser=True)]
+        self.opens_with_an_old_tab = seed % 3 == 2
 
     def list_actions(self):
-        return super().list_actions() | {self.leave_a_tab_open: 2, self.refund_in_two_tabs: 2}
+        return super().list_actions() | {self.leave_a_tab_open: 1, self.be_overtaken: 1, self.refund_in_two_tabs: 2}
+
+    def play(self):
+        if self.opens_with_an_old_tab:  # Later, there is seldom both something missing and no unfinished refund.
+            self.be_overtaken()
+        super().play()
 
     def check_ledger(self):
         super().check_ledger()
@@ -130,6 +136,13 @@ class Colleagues(Staff):
 
     def leave_a_tab_open(self):
         self.fill_in_form()
+
+    def be_overtaken(self):
+        """While one has typed all that is missing, the other refunds a part of it."""
+        first, second = self.members
+        form = self.fill_in_form(first)
+        self.press(*self.fill_in_form(second, self.PART))
+        self.press(*form)
 
     def refund_in_two_tabs(self):
         """Both press at once, for the same amount or for different ones."""
