@@ -147,6 +147,14 @@ def test_a_key_that_was_taken_over_while_the_page_is_open_is_not_resumed(person)
     assert ids_in_review() == {key.pk}
 
 
+def test_a_shown_key_that_was_taken_over_is_named_as_left(person):
+    changed, _ = in_review(), in_review()
+    page = person.get(RESUME)
+    IdempotencyKey.objects.filter(pk=changed.pk).update(owner_token=UUID(int=changed.owner_token.int ^ 1))
+    said = confirm(person, page).text
+    assert ("Resumed 1 key." in said, "1 key has changed" in said, ids_in_review()) == (True, True, {changed.pk})
+
+
 def test_a_form_that_names_no_keys_only_asks(person):
     key = in_review()
     assert person.post(RESUME, ALL).context["title"] == "Resume 1 key"
