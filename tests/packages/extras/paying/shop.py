@@ -83,7 +83,9 @@ class Shop:
     def book_transfer(self, order):
         """Book a bank transfer as staff do, and return False if the shop refuses it."""
         payments = self.model._meta.get_field("payment").related_model
-        return add_in_the_admin(payments, order=order.pk, amount=self.read_price(order), status="paid")
+        cents = self.read_price(order)
+        amounts = {"amount": cents, "received_amount": f"{cents / 100:.2f}"}  # Each recipe reads one of these.
+        return add_in_the_admin(payments, order=order.pk, status="paid", **amounts)
 
     def list_own_actions(self, visit):
         """Return further functions with their weights, such as a second way to pay."""
