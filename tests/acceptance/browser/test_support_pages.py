@@ -83,7 +83,8 @@ def test_the_dashboard_leads_to_the_key_that_was_given_up_and_not_to_a_declined_
     browser.open(PAGE)
     browser.picture(tmp_path / "dashboard.png", height=1500)
     assert browser.barriers("#given-up") == []
-    assert browser.list_hidden("#groups :is(th, td)") == []
+    # On a telephone, each cell names its column in place of the table's head.
+    assert browser.list_hidden("#groups tbody :is(th, td)" if width == 390 else "#groups :is(th, td)") == []
     (link,) = browser.all("#given-up a")
     browser.follow(link)
     assert browser.path == page_of(keys["given up"])
