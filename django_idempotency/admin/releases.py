@@ -1,8 +1,8 @@
 """The requests that a person has released in the admin. Each may have taken effect, although its record is gone.
 
 Only the admin's history outlives a release. The name in such an entry therefore says what the request was and when it
-was received, and ends with *tags*, by which its customer finds it. A tag is a hash, because a scope may contain a
-credential, and may be longer than the name.
+was received, and ends with *tags*, by which its customer finds it. It has only these hashes of the caller, because
+nothing prunes the history, and a scope may name a person or contain a credential.
 """
 
 import re
@@ -16,7 +16,7 @@ from django.contrib.admin.models import LogEntry
 from django.db.models import Q, QuerySet
 
 from ..core.scope import escape_principal
-from ..investigation.display import describe_caller, describe_request_of_caller
+from ..investigation.display import describe_caller, describe_request
 from ..investigation.repeats import CLOSE
 from ..models import IdempotencyKey
 
@@ -35,8 +35,6 @@ _MOST_CALLER_TAGS = 3
 class Release:
     entry: LogEntry
     request: str
-    """What was asked for, and by whom."""
-
     received: datetime
 
 
@@ -47,7 +45,7 @@ def name_released(key: IdempotencyKey) -> str:
     callers = accumulate(parts, lambda start, part: f"{start}/{part}")
     tags = " ".join(_make_tag(key.database, each) for each in (key.scope, *callers))
     ending = f", received {key.claimed_at.astimezone(UTC).isoformat(timespec='milliseconds')} [{tags}]"
-    return describe_request_of_caller(key)[: _LONGEST_NAME - len(ending)] + ending
+    return describe_request(key)[: _LONGEST_NAME - len(ending)] + ending
 
 
 def read_release(entry: LogEntry) -> Release | None:

@@ -34,7 +34,8 @@ Today's code writes format 11, which adds:
 - A response may have the notes ``:mark``, ``:nonce`` and ``:unnamed-parts``. Format 10 ignores them at a replay.
 - A response may have the note ``:outside``. Format 10 ignores it, so the code around the view can change the replay.
 - The response to a form may have the note ``:provisional``. Format 10 takes it for a refusal that may be corrected.
-- The admin's entry for a release names the request and its caller (``admin/releases.py``). Format 10 ignores that.
+- The admin's entry for a release names the request, and has hashes of its caller (``admin/releases.py``). Format 10
+  ignores that.
 - The reason of an interrupted claim may have the detail ``rolled_back``. Format 10 ignores it.
 - A fingerprint covers the headers of Precognition, so the retry of an older request that had them gets 422.
 - A deferred message may be a task of ``django.tasks``, and a staged one with options of its backend has a kind of its

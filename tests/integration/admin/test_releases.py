@@ -7,8 +7,10 @@ from django.contrib.admin.models import LogEntry
 from django.contrib.auth.models import User
 from django.utils import timezone
 
+from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.core.keys_and_ids import record_id
 from django_idempotency.investigation.display import format_time
+from django_idempotency.models import IdempotencyKey
 from tests.support.databases.records import held
 
 from .action_helpers import PERMISSIONS, decide, now, staff
@@ -77,6 +79,29 @@ def test_the_search_finds_a_release_under_a_credential_and_the_history_keeps_tha
     release(principal=f"auth.user:{ann.pk}/authtoken.token:{secret}")
     assert "was released, and may have taken effect" in text(find(admin_client, "", "ann"))
     assert secret[:12] not in LogEntry.objects.get().object_repr
+
+
+def test_the_history_does_not_name_the_caller_because_forget_leaves_it(admin_client, release):
+    release(principal="ann.lee")
+    assert "was released, and may have taken effect" in text(find(admin_client, "", "ann.lee"))
+    assert "ann.lee" not in LogEntry.objects.get().object_repr
+
+
+@pytest.mark.parametrize(
+    ("method", "hiding"),
+    [
+        ("get_queryset", lambda self, request: IdempotencyKey.objects.filter(key="shown")),
+        ("has_view_permission", lambda self, request, obj=None: obj is None or obj.key == "shown"),
+    ],
+)
+def test_the_search_lists_nothing_that_a_subclass_may_hide(admin_client, ann, release, monkeypatch, method, hiding):
+    released, hidden, shown = release(), answered(ann, key="hidden"), answered(ann, key="shown")
+    monkeypatch.setattr(IdempotencyKeyAdmin, method, hiding)
+    page = find(admin_client, "", "ann")
+    assert [(row["url"], row["repeats"]) for row in page.context["found"]] == [(page_of(shown), [])]
+    assert (page.context["releases"], EARLIER in text(page)) == ([], True)
+    for key in (released, hidden):
+        assert "No record has this key" in text(find(admin_client, str(key.pk)))
 
 
 def test_whoever_may_not_view_users_finds_no_release_by_a_name(release):
