@@ -1,4 +1,4 @@
-"""What a swept key and answer_call cost beside a large backlog, and what its indexes cost other requests.
+"""What a swept key and answer_call cost beside a large backlog.
 
 It also runs on MySQL and MariaDB, if DATABASE_URL names one.
 
@@ -20,22 +20,19 @@ all that system's paused records, including those that need review. The sweep fi
 
 import argparse
 import sys
-from dataclasses import replace
 from statistics import median
 
 from django.db import connection
 
-from tests.support.repository.releases import RELEASES, ROOT
+from tests.support.repository.releases import ROOT
 
-from . import database, worker
-from .cases import COLD, WARM
+from . import database
 from .command import run
 from .measure import in_turns
 from .report import ratio, table
-from .workers import started, today_and
+from .workers import started
 
 SMALL = 1000
-UNINDEXED = "0.3.0"
 
 
 def compare(name, workers, rounds, turn):
@@ -68,31 +65,9 @@ def compare_backlogs(options):
         yield measure("a swept key, all are due", probes.time_swept_key)
 
 
-def compare_releases(options):
-    from . import backlog_probes as probes
-
-    rounds = options.rounds * 10  # The differences are small.
-    with today_and(RELEASES[UNINDEXED]) as (today, before):
-
-        def measure(title, path, case):
-            for each in (before, today):
-                each.call(worker.warm_up, path, case)
-            single = replace(case, requests=1)
-            return compare(title, (before, today), rounds, lambda each: each.call(worker.seconds, path, single).clock)
-
-        yield measure("ATOMIC, warm", "/atomic/", WARM)
-        yield compare("an operation", (before, today), rounds, lambda each: each.call(probes.time_payment))
-        yield measure("LEASED, warm", "/leased/", WARM)
-        yield measure("ATOMIC, cold", "/atomic/", COLD)
-
-
 def report(options):
-    if "requests" in options.rows:
-        yield from table(("without a backlog", f"{UNINDEXED}, ms", "today, ms", "ratio"), compare_releases(options))
-        yield ""
-    if "backlog" in options.rows:
-        head = ("beside unfinished keys", f"{SMALL:,}, ms", f"{options.keys:,}, ms", "ratio")
-        yield from table(head, compare_backlogs(options))
+    head = ("beside unfinished keys", f"{SMALL:,}, ms", f"{options.keys:,}, ms", "ratio")
+    yield from table(head, compare_backlogs(options))
 
 
 if __name__ == "__main__":
@@ -101,5 +76,4 @@ if __name__ == "__main__":
     )
     parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys in the large backlog")
     parser.add_argument("--rounds", type=int, default=40, help="rounds in which each variant has one turn")
-    parser.add_argument("--rows", nargs="+", choices=("requests", "backlog"), default=("backlog",))
     run(parser, report)

@@ -1,4 +1,4 @@
-"""What ``backlog`` runs in its measured processes. An earlier release imports this too, and runs ``time_payment``."""
+"""What ``backlog`` runs in its measured processes."""
 
 import logging
 import time
@@ -78,10 +78,6 @@ def _time(act, expected):
     if result != expected:
         raise RuntimeError(f"Expected {expected}, and got {result}.")
     return seconds
-
-
-def time_payment():
-    return _time(lambda: pay(order=str(uuid4())).status, 201)
 
 
 def time_start():
