@@ -10,7 +10,7 @@ from uuid import UUID
 import httpx
 import pytest
 from django.contrib.auth.models import Permission, User
-from django.db import connections
+from django.db import connection, connections
 from django.test import Client
 from django.urls import include, path
 from django.utils import timezone
@@ -220,6 +220,7 @@ def test_a_refund_in_the_dashboard_counts_towards_the_shown_sum(refund, processo
     assert processor.asked == [(15_00, "ch_1")]
 
 
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer, so nobody can pass a running phase")
 def test_a_colleagues_refund_just_before_the_lock_keeps_another_amount_from_being_sent(refund, processor, monkeypatch):
     begin = refunds.begin
 
