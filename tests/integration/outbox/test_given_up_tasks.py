@@ -23,7 +23,7 @@ from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.monitoring.gauges import gauges
-from django_idempotency.outbox import stage, staged_tasks
+from django_idempotency.outbox import given_up_tasks, stage, staged_tasks
 from django_idempotency.outbox.queues.base import TAKEN
 from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery import task_decisions
@@ -133,6 +133,19 @@ def test_a_sender_that_is_faster_than_the_person_wins(celery_shop, task, options
 
     post_init.connect(note_refusal, StagedTask)
     assert "Nothing was done" in str(resume("--task", task.pk, *options)[1])
+    sweep()
+    assert celery_shop.sent == ["secret"]
+
+
+def test_done_does_not_delete_what_a_colleague_sends_again(celery_shop, task):
+    """The colleague decides just when the command has read the row, and leaves its failures as they are."""
+
+    def send_again(**_):
+        post_init.disconnect(send_again, StagedTask)
+        assert given_up_tasks.hand_to_sweeper("default", task.pk, task.failures)
+
+    post_init.connect(send_again, StagedTask)
+    assert "Nothing was done" in str(resume("--task", task.pk, "--done")[1])
     sweep()
     assert celery_shop.sent == ["secret"]
 
