@@ -8,20 +8,13 @@ from django.contrib.auth.models import User
 from django.test import Client
 
 from tests.support.databases.records import held
-from tests.support.processes.browser import browsing
-from tests.support.processes.servers import served
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 
 
 @pytest.fixture(scope="module")
-def opened(django_db_setup, django_db_blocker, tmp_path_factory):
-    with (
-        django_db_blocker.unblock(),
-        served({"DJANGO_SETTINGS_MODULE": "tests.support.sites.csp_settings"}, workers=1) as api,
-        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
-    ):
-        yield opened
+def opened(open_site):
+    return open_site("tests.support.sites.csp_settings")
 
 
 @pytest.fixture

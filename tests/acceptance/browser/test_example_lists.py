@@ -8,21 +8,14 @@ from django.test import Client
 from example_project.payments import orders
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import CardPayment, Charge, Order, Payment
-from tests.support.processes.browser import browsing
-from tests.support.processes.servers import served
 from tests.support.timing.waiting import eventually
 
 LISTS = ["order", "payment", "cardpayment", "charge"]
 
 
 @pytest.fixture(scope="module")
-def opened(django_db_setup, django_db_blocker, tmp_path_factory):
-    with (
-        django_db_blocker.unblock(),
-        served({"DJANGO_SETTINGS_MODULE": "tests.support.sites.admin_settings"}, workers=1) as api,
-        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
-    ):
-        yield opened
+def opened(open_site):
+    return open_site("tests.support.sites.admin_settings")
 
 
 @pytest.fixture

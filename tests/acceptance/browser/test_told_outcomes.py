@@ -18,21 +18,14 @@ from example_project.payments.models import Order, Payment
 from tests.integration.admin.search_helpers import KEY, VIEW, answered, page_of
 from tests.support.databases.records import held
 from tests.support.payments.card_payments import CardPayer, let_time_pass, record
-from tests.support.processes.browser import browsing
-from tests.support.processes.servers import served
 from tests.support.sites.form_shop import Processor
 
 from .dashboard_helpers import LIST
 
 
 @pytest.fixture(scope="module")
-def opened(django_db_setup, django_db_blocker, tmp_path_factory):
-    with (
-        django_db_blocker.unblock(),
-        served({"DJANGO_SETTINGS_MODULE": "tests.support.sites.admin_settings"}, workers=1) as api,
-        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
-    ):
-        yield opened
+def opened(open_site):
+    return open_site("tests.support.sites.admin_settings")
 
 
 @pytest.fixture
