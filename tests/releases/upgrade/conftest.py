@@ -113,6 +113,11 @@ def from_format_10(release, folder):
 
 
 @pytest.fixture(scope="module")
+def from_format_11(release, folder):
+    yield from _deploy_beside(release(11), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(scope="module")
 def from_latest_release(release, folder):
     yield from _deploy_beside(release("latest"), folder, [*cases.FUNCTIONS, "typed"])
 

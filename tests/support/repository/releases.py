@@ -21,6 +21,7 @@ RELEASES = {
     "1.0.0": "b4daebd75b03e2d19bbfb6c5b80f534b859e5cc2",
     "2.0.0": "e5981286315971cb6678a97188ba8e317987973a",
     "3.0.0": "6ce476604d1f296ff05cbae1db73e9a608109853",
+    "4.0.0": "2fd09a473bece0a543e21246df1b4c2d85f21718",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -37,6 +38,7 @@ FORMATS = {
     8: RELEASES["1.0.0"],
     9: RELEASES["2.0.0"],
     10: RELEASES["3.0.0"],
+    11: RELEASES["4.0.0"],
 }
 
 
