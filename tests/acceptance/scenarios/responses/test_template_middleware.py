@@ -45,6 +45,13 @@ class RenderedEnvelope(Envelope):
         return response
 
 
+class CallsTheView(MiddlewareMixin):
+    """As a profiler does. Django then skips its own call of the view."""
+
+    def process_view(self, request, view, args, kwargs):
+        return view(request, *args, **kwargs)
+
+
 class Forgetful(MiddlewareMixin):
     def process_template_response(self, request, response):
         pass
@@ -92,6 +99,14 @@ def test_a_response_and_its_replay_have_one_envelope_and_an_error_in_it_frees_th
     first = site.send(body={"status": 201})
     assert first.json() == {"code": 201, "result": "text"}
     assert_replays(site.send(body={"status": 201}), first)
+
+
+def test_behind_a_middleware_that_calls_the_view_another_still_shapes_the_recorded_response(site, install):
+    install(Envelope, CallsTheView)
+    site.add(viewset(lambda call: Reply(201, "text"), {}))
+    first = site.send()
+    assert first.json() == {"code": 201, "result": "text"}
+    assert_replays(site.send(), first)
 
 
 @operation("tests.order_in_an_envelope")
