@@ -83,6 +83,7 @@ class HandlerResult(NamedTuple):
     :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
+    :param may_be_corrected: a request with other content may take the key of this refusal.
     :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
     :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
     """
@@ -94,6 +95,7 @@ class HandlerResult(NamedTuple):
     discard: Callable[[], None] = lambda: None
     may_have_saved: bool = False
     is_refusal: bool = False
+    may_be_corrected: bool = False
     is_stream: bool = False
     action_without_writes: Callable[[], Action] | None = None
 
@@ -215,8 +217,11 @@ class Claim:
         """Return whether the view may have had an effect that stays if Django turns ``error`` into a 4xx."""
         return False
 
-    def may_outlast(self, error: Exception) -> bool:  # noqa: ARG002
-        """Return whether to wait for the response that the code around the view may make of ``error``."""
+    def may_outlast(self, error: Exception, *, is_own_refusal: bool) -> bool:  # noqa: ARG002
+        """Return whether to wait for the response that the code around the view may make of ``error``.
+
+        :param is_own_refusal: ``error`` is the project's own, and is a refusal if its response is below 500.
+        """
         return False
 
     def before_rendering(self) -> None:
@@ -275,9 +280,10 @@ class Claim:
 
     def close_generators(self, error: BaseException | None) -> None:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
-        close_generators(error, self.handled_by_caller, self._is_anything_open)
+        close_generators(error, self.handled_by_caller, self.is_anything_open)
 
-    def _is_anything_open(self) -> bool:
+    def is_anything_open(self) -> bool:
+        """Return whether the project's code has left an ``atomic()`` block or a query open."""
         if blocks := self.transactions.blocks.values():
             return any(block.has_inner() for block in blocks)
         # The claim has no block, as between phases, so any open block may be that of a generator.

@@ -6,8 +6,9 @@ Django would make, and the exception goes on. A duplicate that comes in between 
 
 import logging
 from dataclasses import replace
-from typing import NamedTuple
 
+from django.contrib.messages import get_messages
+from django.contrib.messages.storage.base import BaseStorage
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponseBase
 
@@ -22,13 +23,24 @@ from .recording import render_and_classify
 logger = logging.getLogger("django_idempotency")
 
 
-class Amendment(NamedTuple):
-    plan: Plan
-    claim: Claim
-    request: HttpRequest
-    error: Exception
+class Amendment:
+    """Create it before Django's error page is rendered."""
+
+    def __init__(self, plan: Plan, claim: Claim, request: HttpRequest, error: Exception) -> None:
+        self.plan, self.claim, self.request, self.error = plan, claim, request, error
+        messages = get_messages(request)
+        self._unshown = messages if isinstance(messages, BaseStorage) and not messages.used else None
+        self._shown_on_error_page: BaseStorage | None = None
+
+    def keep_messages(self) -> None:
+        """Keep the messages that Django's error page has shown, because the client may get a redirect instead."""
+        if self._unshown is not None and self._unshown.used:
+            self._shown_on_error_page = self._unshown
+            self._unshown.used = False
 
     def resume(self, outcome: HttpResponseBase | BaseException) -> HttpResponseBase:
+        if outcome is self.error and self._shown_on_error_page is not None:
+            self._shown_on_error_page.used = True  # Nobody has caught the error, so the client gets that page.
         if isinstance(outcome, BaseException):
             raise outcome
         response, result = render_and_classify(

@@ -1,6 +1,7 @@
-"""The key of a view covers the requests without one that the view makes itself, such as the items of a batch.
+"""The key of a view covers the requests that the view makes itself, such as the items of a batch.
 
-An item is covered only if the batch's key keeps the promise of the item's own mode.
+Such an item has no key, or the key of the batch, as when a view hands its own request to another view. An item
+is covered only if the batch's key keeps the promise of the item's own mode.
 """
 
 import sys
@@ -8,7 +9,9 @@ import sys
 from django.db import connections
 
 from ..claims.base import Claim, find_current_claim
+from ..claims.claim_or_replay import database_for
 from ..claims.queue_calls import sender_of_task
+from ..core.policy import ResolvedPolicy
 from ..core.scope import is_of_function
 from ..core.states import IdempotencyMode
 from ..transactions.on_commit import is_in_hook
@@ -31,6 +34,15 @@ def is_covered(mode: IdempotencyMode) -> bool:
     # Another thread may have a copy of the context, but has its own connection.
     is_same_thread = connections[claim.store.alias] is claim.connection
     return is_same_thread and not is_in_hook.get() and not _is_in_eager_task(claim)
+
+
+def is_covered_by_same_key(key: str, policy: ResolvedPolicy) -> bool:
+    """Return whether a request has the key of the view that makes it, and needs no claim of its own."""
+    claim = find_current_claim()
+    if claim is None or claim.row.key != key or not is_covered(policy.mode):
+        return False
+    # A rollback of the batch would not undo what the item has written to another database, so it needs its record.
+    return not claim.wraps_handler or database_for(policy, claim.row.scope) == claim.store.alias
 
 
 def _is_in_eager_task(claim: Claim) -> bool:

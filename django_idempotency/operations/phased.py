@@ -159,7 +159,7 @@ class PhasedClaim(Claim):
 
     def close_generators(self, error: BaseException | None) -> None:
         is_open = self._was_left_open and not self.transactions.blocks
-        close_generators(error, self.handled_by_caller, lambda: is_open or self._is_anything_open())
+        close_generators(error, self.handled_by_caller, lambda: is_open or self.is_anything_open())
         self._was_left_open = False
 
     def end_lease_later(self) -> None:

@@ -7,7 +7,8 @@ from django.db import connection
 
 from django_idempotency import IdempotencyMode
 
-from .surroundings import CLIENT_ERRORS
+from .generated_views import Refused
+from .surroundings import CLIENT_ERRORS, Outage
 
 LASTING = ("row", "mail", "task")
 
@@ -40,32 +41,40 @@ class Case:
         is_answered = self.error in project.answered_by_framework
         self.escapes = self.error and not is_answered and f"{self.catcher}.catch" not in self.inside
         """Whether the handler's exception leaves the protection."""
-        self.is_crash = self.escapes and self.error not in CLIENT_ERRORS and not self._is_refused_by_middleware()
-        # The REST framework has seen the exception that a base class behind the mixin catches.
-        is_unknown = self.error not in (None, *CLIENT_ERRORS, *project.answered_by_framework)
-        self.is_caught_crash = (
-            project.is_rest and is_unknown and self.catcher and self._answer_of_catcher() == "redirect"
-        )
-        is_caught_as_500 = self.error is RuntimeError and self.catcher and self._answer_of_catcher() != "redirect"
-        self.is_5xx = project.end == 500 or is_caught_as_500
+        self.answer = self._find_answer()
+        """How the first piece that catches the exception answers."""
+        is_success = self.answer in ("200", "redirect")
+        is_own_refusal = self.error is Refused and self.answer
+        is_refused_by_middleware = self.middleware_catches() and not self.catcher and not is_success
+        is_refusal = self.error in CLIENT_ERRORS or is_own_refusal or is_refused_by_middleware
+        self.is_crash = self.escapes and not is_refusal
+        # The REST framework has seen the exception that its handler, or a base class behind the mixin, catches.
+        is_seen = project.is_rest and not project.is_item
+        self.is_caught_crash = is_seen and self.error in (Outage, RuntimeError) and is_success
+        self.is_5xx = project.end == 500 or (self.error is RuntimeError and self.catcher and not is_success)
 
     def _find_inside(self):
         project = self.project
         names = ["handler", "inner.", "exception_handler", "process_template_response"]
         if not project.is_base_outside:
             names += ["base.after", "base.catch"] if project.is_rest else ["base."]
-        if project.caller == "by a batch":
+        if project.is_item:
             names += ["base.", "outer.", "login.", "authentication"]
         return {each for each in self.ran if each.startswith(tuple(names)) and not each[-1].isdigit()}
 
-    def _answer_of_catcher(self):
-        return getattr(self.project, self.catcher).answer
-
-    def _is_refused_by_middleware(self):
-        return self.middleware_catches() and not self.catcher and self.project.middleware_answer != "redirect"
+    def _find_answer(self):
+        project = self.project
+        if project.answer_to_own and self.error in (Refused, Outage):
+            return project.answer_to_own
+        if self.catcher:
+            return getattr(project, self.catcher).answer
+        return project.middleware_answer if self.middleware_catches() else None
 
     def middleware_catches(self):
-        return "process_exception" in self.project.hooks and self.error in self.project.caught_by_middleware
+        project = self.project
+        return (
+            "process_exception" in project.hooks and self.error and issubclass(self.error, project.caught_by_middleware)
+        )
 
 
 def find_excused(project, oracle, *, has_key):
@@ -98,7 +107,9 @@ def without_operation(case):
 
 
 def interrupted(case):
-    if case.is_at_most_once and (case.is_5xx or (case.is_crash and not case.catcher)):
+    is_unanswered = case.is_crash and not case.catcher
+    is_hidden = (case.is_crash or case.is_caught_crash) and case.answer == "200"
+    if case.is_at_most_once and (case.is_5xx or is_unanswered or is_hidden):
         yield from ["interrupted"]
 
 
@@ -158,7 +169,9 @@ def new_transaction(case):
 def lock_before_commit(case):
     if case.is_transactional:
         inside = ["inner"] if case.project.is_base_outside else ["inner", "base"]
-        inside += ["base", "outer", "login"] if case.project.caller == "by a batch" else []
+        # Only the response to the project's own exception tells whether its writes commit.
+        is_undecided = case.escapes and case.error is Refused
+        inside += ["base", "outer", "login"] if case.project.is_item or is_undecided else []
         yield from added([f"{name}.unlock" for name in inside], ["uncommitted"])
 
 
@@ -181,7 +194,7 @@ DIFFERENCES = [
         "In [PHASED mode](views.md#choose-a-mode), a release rolls nothing back",
         without_operation,
     ),
-    Difference(VIEWS, "ends in a 5xx, a 408 or an exception, or its worker dies", interrupted),
+    Difference(VIEWS, "ends in a 5xx, a 408 or another exception, or its worker dies", interrupted),
     Difference("how-to/tasks.md", "A rollback drops the message", dropped_messages),
     Difference("how-to/tasks.md", "**A message goes out at once** before the view's first write", sent_at_once),
     Difference("explanation/limits.md", "`handler404` and its like get the exception first", early_error_views),

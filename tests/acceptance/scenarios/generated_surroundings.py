@@ -31,7 +31,7 @@ from django_idempotency.urls import protect
 
 from . import surroundings
 from .generated_views import Refused
-from .surroundings import ANSWERS, CLIENT_ERRORS, EFFECTS, LOGINS, WRAPPERS, Around, Traces
+from .surroundings import ANSWERS, CLIENT_ERRORS, EFFECTS, LOGINS, WRAPPERS, Around, Outage, Traces
 
 WAYS = {
     "function": ("idempotent_view", "protect"),
@@ -46,9 +46,10 @@ WAYS = {
 """The kinds of view, and the ways to protect each."""
 
 MODES = [*IdempotencyMode, IdempotencyMode.ATOMIC, IdempotencyMode.AT_MOST_ONCE]
-CAUGHT = [(), (), CLIENT_ERRORS, (*CLIENT_ERRORS, Refused), (Exception,)]
+CAUGHT = [(), (), CLIENT_ERRORS, (*CLIENT_ERRORS, Refused), (Exception,), (Refused,)]
 RETURNED = [201, 201, 201, "page", "redirect", 400, 404, 409, 500]
-RAISED = [Http404, Http404, Http404, PermissionDenied, BadRequest, Refused, RuntimeError]
+RAISED = [Http404, Http404, Http404, PermissionDenied, BadRequest, Refused, Refused, Refused, Outage, RuntimeError]
+BATCHES = ["by a batch", "by a batch with its key", "by a view that hands its request on"]
 
 OF_HANDLER = "handler"
 _current = []
@@ -72,9 +73,10 @@ class Project:
         self.answered_by_framework = (Http404, PermissionDenied, exceptions.ValidationError) if self.is_rest else ()
         self.atomic_requests = self.choose("ATOMIC_REQUESTS", [False, not self.is_async])
         self.server = self.choose("server", ["WSGI", "WSGI", "ASGI"])
-        self.caller = self.choose("called", ["by its URL"] * 5 + ["by keyword", "by another view", "by a batch"])
-        if self.caller == "by a batch" and self.mode is IdempotencyMode.PHASED:  # Its key covers no item.
+        self.caller = self.choose("called", ["by its URL"] * 6 + ["by keyword", "by another view", *BATCHES])
+        if self.caller in BATCHES and self.mode is IdempotencyMode.PHASED:  # Its key covers no item.
             self.caller = self.choices["called"] = "by its URL"
+        self.is_item = self.caller in BATCHES
         self._choose_handler()
         self._choose_surroundings()
 
@@ -114,6 +116,9 @@ class Project:
         answer = self.middleware_answer = self.choose("middleware answers", [*ANSWERS])
         self.middleware = surroundings.middleware(self.traces, self.hooks, self.caught_by_middleware, answer)
         self.wraps_errors = self.choose("exception handler", [False, True])
+        self.answer_to_own = self.is_rest and self.choose("exception handler answers own", [None] * 4 + [*ANSWERS])
+        if self.answer_to_own:
+            self.answered_by_framework += (Refused, Outage)
         self.django_decorator = self.choose("Django's decorator", [None, login_required, require_POST, never_cache])
         self.has_access_mixin = self.choose("LoginRequiredMixin", [False, True])
         # protect() refuses a view with an unknown decorator.
@@ -133,6 +138,7 @@ class Project:
                 if "row" in self.traces.effects.get(piece, ()):
                     self.traces.effects[piece].remove("row")
         if self.mode is IdempotencyMode.PHASED:  # Only its operation may act, or report a success.
+            self.answer_to_own = self.answer_to_own and "JSON"
             for around in filter(None, [self.inner, None if self.is_base_outside else self.base]):
                 around.answer = "JSON"
                 self.traces.effects.pop(f"{around.name}.after", None)
@@ -161,6 +167,8 @@ class Project:
             seen = finish().data
         else:
             seen = self.act(request)
+        if self.end is Outage:
+            raise Outage from ConnectionError()
         if isinstance(self.end, type):
             raise self.end
         if self.end == "page":
@@ -251,18 +259,19 @@ class Project:
             return view(request=request) if self.caller == "by keyword" else view(request)
 
         def call_with_item(request):
-            item = copy(request)
-            item.META = {name: value for name, value in request.META.items() if name != "HTTP_IDEMPOTENCY_KEY"}
-            vars(item).pop("headers", None)
+            item = request if self.caller == "by a view that hands its request on" else copy(request)
+            if self.caller == "by a batch":
+                item.META = {name: value for name, value in request.META.items() if name != "HTTP_IDEMPOTENCY_KEY"}
+                vars(item).pop("headers", None)
             return self._view_of_item(request=item)  # A batch finds it by its URL, and not in a closure.
 
-        inner = call_with_item if self.caller == "by a batch" else call
+        inner = call_with_item if self.is_item else call
 
         async def call_async(request):
             return await inner(request)
 
         caller = _name(call_async if iscoroutinefunction(view) else inner, "caller")
-        return idempotent_view(self._policy)(caller) if self._way and self.caller == "by a batch" else caller
+        return idempotent_view(self._policy)(caller) if self._way and self.is_item else caller
 
 
 def _name(function, name="things"):

@@ -44,7 +44,8 @@ class Stage:
         self.monkeypatch.setattr(sys.modules[__name__], "Middleware", project.middleware)
 
     def handle_exception(self, error, context):
-        return rest_exception_handler(self.project.traces, self.project.wraps_errors)(error, context)
+        project = self.project
+        return rest_exception_handler(project.traces, project.wraps_errors, project.answer_to_own)(error, context)
 
     def send(self, key):
         Group.objects.all().delete()
@@ -63,7 +64,9 @@ class Stage:
         traces.update(("row", name) for name in read_rows())
         traces.update(("mail", each.subject) for each in mail.outbox)
         traces.update(("task", name) for name in take_tasks(self.worker).elements())
-        traces.update(("message", each.message) for each in get_messages(request))
+        messages = get_messages(request)
+        traces["messages are shown", "on the error page"] = bool(messages.used)
+        traces.update(("message", each.message) for each in messages)
         # The scope reads the session, so Django adds Cookie to Vary. Expires is the time of the request.
         headers = {name: value for name, value in response.items() if name not in (REPLAYED, "Expires", "Vary")}
         return Outcome((response.status_code, response.content, headers), traces)

@@ -25,6 +25,10 @@ CLIENT_ERRORS = (BadRequest, Http404, PermissionDenied)
 EFFECTS = ("row", "mail", "task", "message")
 
 
+class Outage(Refused):
+    """The project catches it like a refusal, but raises it from a ``ConnectionError``."""
+
+
 class Traces:
     """Counts how often each piece runs, and carries out the effects that the seed has given it."""
 
@@ -55,6 +59,7 @@ def page(request, status):
 
 ANSWERS = {
     "JSON": lambda request, status: JsonResponse({"error": status}, status=status),
+    "200": lambda request, status: JsonResponse({"error": status}),
     "page": page,
     "redirect": lambda request, status: HttpResponseRedirect(f"/sorry/{status}/"),
 }
@@ -64,6 +69,7 @@ ANSWERS = {
 def error_view(traces, status, answer):
     def view(request, exception=None):
         traces.leave(f"handler{status}", request)
+        list(messages.get_messages(request))  # A project's base template shows them.
         if threading.current_thread() is not threading.main_thread():  # Under ASGI, Django takes any thread for it.
             connection.close()
         return ANSWERS[answer](request, status)
@@ -71,9 +77,11 @@ def error_view(traces, status, answer):
     return view
 
 
-def rest_exception_handler(traces, wraps_errors):
+def rest_exception_handler(traces, wraps_errors, answer_to_own):
     def handle(error, context):
         traces.leave("exception_handler", context["request"])
+        if answer_to_own and isinstance(error, Refused):
+            return ANSWERS[answer_to_own](context["request"], 400)
         response = exception_handler(error, context)
         if response is not None and wraps_errors:
             response.data = {"errors": response.data}
@@ -126,7 +134,7 @@ class Around:
 
     def catch(self, request, error):
         self.traces.leave(f"{self.name}.catch", request)
-        statuses = {Http404: 404, PermissionDenied: 403, BadRequest: 400, Refused: 400}
+        statuses = {Http404: 404, PermissionDenied: 403, BadRequest: 400, Refused: 400, Outage: 400}
         return ANSWERS[self.answer](request, statuses.get(type(error), 500))
 
     def unlock(self):

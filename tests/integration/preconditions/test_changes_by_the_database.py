@@ -6,6 +6,8 @@ import pytest
 from django.db import models
 from django.db.models import F
 from django.db.models.signals import post_save
+from rest_framework.decorators import action
+from rest_framework.response import Response
 
 from tests.support.sites.versioned import action_that, assert_each_tag_passes_once, stored, version_in
 
@@ -98,3 +100,19 @@ def test_a_row_with_a_composite_key_passes_each_tag_once(make_model, serve_model
         response = send(method, path, key=method, if_match=tag)
         assert (response.status_code, send(method, path, key="stale", if_match=tag).status_code) == (200, 412)
         assert send("patch", 1, key=f"after-{method}", if_match=response["ETag"]).status_code == 200
+
+
+def test_the_tag_of_an_action_that_shows_its_own_update_of_a_composite_key_passes(make_model, serve_model):
+    key = models.CompositePrimaryKey("shop", "number")
+    model = make_model(pk=key, shop=models.IntegerField(default=7), number=models.IntegerField())
+    model.objects.create(number=1)
+
+    @action(detail=True, methods=["post"])
+    def ship(view, request, pk):
+        order = view.get_object()
+        model.objects.filter(pk=order.pk).update(note="shipped")
+        return Response(view.get_serializer(order).data)
+
+    send = serve_model(model, get_object=lambda _: model.objects.get(), ship=ship)
+    response = send("post", "1/ship", key="ship", if_match=send("get", 1)["ETag"])
+    assert send("patch", 1, key="edit", if_match=response["ETag"]).status_code == 200

@@ -130,6 +130,12 @@ def test_requests_that_fail_for_one_cause_are_listed_with_it_once(run):
     assert "Endpoints: 3 failed." in listing
 
 
+def test_an_error_that_breaks_only_a_test_case_is_not_blamed_on_the_key(run):
+    listing = run("-m", "django", "test", "rehearsed.caught")
+    assert listing.count("not tried: it catches a database error without an atomic() block") == 2
+    assert "Endpoints: 2 not tried." in listing
+
+
 def test_a_rehearsal_blames_no_transaction_in_at_most_once_mode(run):
     listing = run("-m", "django", "test", "rehearsed.at_most_once")
     assert dict(re.findall(r"at_most_once\.(\w+):POST\n    (.*)\n", listing)) == {

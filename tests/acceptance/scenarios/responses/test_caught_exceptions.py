@@ -4,8 +4,9 @@ import json
 from functools import wraps
 
 import pytest
+from django.contrib import messages
 from django.db import connection
-from django.http import Http404, JsonResponse
+from django.http import Http404, HttpResponseRedirect, JsonResponse
 
 from django_idempotency import IdempotencyMode
 from tests.acceptance.scenarios.kinds_of_write import execute
@@ -63,6 +64,30 @@ def test_a_replay_does_not_get_a_second_envelope(site, in_atomic_requests, chose
     assert (first.json(), rows()) == ({"data": {"found": False}}, 1)
     assert_replays(site.send(), first)
     assert site.send(body={"amount": 2}).status_code == 201
+
+
+@pytest.mark.parametrize("is_caught", [False, True])
+def test_a_message_is_kept_unless_the_client_gets_the_error_page_that_shows_it(site, mode, is_caught):
+    def show_messages(request, exception=None):
+        return JsonResponse([str(each) for each in messages.get_messages(request)], safe=False, status=404)
+
+    def refuse(call):
+        messages.info(call.request, "Your basket is kept.")
+        write_and_raise(Http404)(call)
+
+    def redirect(request, error):
+        messages.error(request, "That product is gone.")
+        return HttpResponseRedirect("/basket/")
+
+    view = function(refuse, {"mode": mode})
+    site.add(catching(view, redirect) if is_caught else view)
+    site.add(show_messages, "basket")
+    site.handler404 = show_messages
+    first, basket = site.send(), site.client("ann").get("/basket/").json()
+    if is_caught:
+        assert basket == ["Your basket is kept.", "That product is gone."]
+    else:
+        assert (first.json(), basket) == (["Your basket is kept."], [])
 
 
 def test_a_report_of_a_caught_crash_outlasts_the_rollback(site, mode):

@@ -275,8 +275,9 @@ class Download:
         pytest.param(refuse_with_a_cycle, 400, id="released"),
     ],
 )
-def test_a_response_that_is_not_recorded_leaves_no_generator_in_a_block(site, respond, status):
+def test_a_response_that_is_not_recorded_leaves_no_generator_in_a_block(site, monkeypatch, respond, status):
     """Later, it would roll back the first half of the transaction of another request."""
+    monkeypatch.setattr("django_idempotency.http.streamed_responses._MOST_IN_BLOCK", 50)
     left_in_transaction = []
 
     def in_a_block():
@@ -340,7 +341,9 @@ def test_an_unfinished_query_does_not_hang_the_thread(site, case):
     def export(call):
         return StreamingHttpResponse(chain(["name"], stream_rows()))
 
-    for status, handler in ((404, refuse), (500, export)):
-        with case(str(status)):
-            site.add(viewset(handler, {"max_response_bytes": 10}))
-            assert (site.send().status_code, records()) == (status, 0)
+    with case("a refusal"):
+        site.add(viewset(refuse, {}))
+        assert (site.send().status_code, records()) == (404, 0)
+    with case("a long stream"):
+        site.add(viewset(export, {"max_response_bytes": 10}))
+        assert (site.send().getvalue()[-7:], records()) == (b"(1000,)", 1)

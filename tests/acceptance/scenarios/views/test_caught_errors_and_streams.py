@@ -182,6 +182,20 @@ def test_three_megabytes_from_an_iterator_are_whole_under_the_default_limit(site
     assert b"".join(site.send().streaming_content).count(b"\n") == 20_000
 
 
+@pytest.mark.parametrize("chosen", ["atomic", "leased", "at_most_once"])
+def test_a_long_stream_from_a_generator_in_a_block_is_whole(site, chosen):
+    @transaction.atomic
+    def lines():
+        yield from repeat("." * 1024, 1500)
+        Group.objects.create(name="exported")
+
+    site.add(WAYS["plain"](lambda request: StreamingHttpResponse(chain(lines(), "end")), mode=chosen))
+    response = site.send()
+    assert not connection.in_atomic_block
+    assert (response.getvalue(), Group.objects.count()) == (b"." * 1024 * 1500 + b"end", 1)
+    assert site.send().status_code == 410
+
+
 def test_an_endless_stream_that_begins_with_rows_goes_on(site, serve):
     serve(stream_groups(lambda names: chain(by_cursor(names), repeat("."))), max_response_bytes=3)
     assert b"".join(islice(site.send().streaming_content, 7)) == b"abcdefgh..."

@@ -29,11 +29,34 @@ AT_MOST_ONCE, PHASED = IdempotencyMode.AT_MOST_ONCE, IdempotencyMode.PHASED
 
 
 class TestViewsThatCallViews:
-    def test_a_protected_view_inside_another_is_loud(self, site, mode):
-        inner = function(Handling(answers()), {"mode": mode}, "inner")
-        site.add(function(Handling(lambda call: inner(call.django_request)), {"mode": mode}))
-        assert site.send().status_code == 500
-        assert (rows(), records()) == (0, 0)
+    @pytest.mark.parametrize("chosen", [ATOMIC, LEASED, AT_MOST_ONCE])
+    def test_the_key_covers_each_view_to_which_the_request_is_handed(self, site, chosen):
+        inner = viewset(answers(), {"mode": chosen}, "Inner")
+
+        def twice(call):
+            return Reply(200, [inner(call.django_request).status_code for _ in range(2)])
+
+        site.add(viewset(twice, {"mode": chosen}))
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (first.json(), rows(), records()) == ([201, 201], 2, 1)
+
+    def test_a_view_that_the_key_cannot_cover_is_loud(self, site, mode):
+        inner = function(answers(), {"mode": AT_MOST_ONCE}, "inner")
+        site.add(viewset(lambda call: inner(call.django_request), {"mode": mode}))
+        assert (site.send().status_code, rows(), records()) == (500, 0, 0)
+
+    def test_under_a_phased_view_the_inner_request_keeps_its_key(self, site):
+        handler = Handling(answers())
+        inner = function(handler, {}, "inner")
+        site.add(viewset(lambda call: Reply(500, inner(call.django_request).status_code), {"mode": PHASED}))
+        assert ([site.send().json() for _ in range(2)], handler.entered, rows()) == ([201, 201], 1, 1)
+
+    def test_an_inner_request_on_another_database_keeps_its_key(self, site, mode, other):
+        handler = Handling(lambda call: Reply(201, {}))
+        inner = function(handler, {"using": other}, "inner")
+        site.add(viewset(lambda call: Reply(500, inner(call.django_request).status_code), {"mode": mode}))
+        assert ([site.send().json() for _ in range(2)], handler.entered) == ([201, 201], 1)
 
     def test_a_protected_view_that_was_not_asked_for_a_key_can_be_called(self, site):
         inner = function(Handling(answers()), {"required": False, "methods": ("DELETE",)}, "inner")

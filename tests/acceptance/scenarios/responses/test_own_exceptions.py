@@ -1,0 +1,164 @@
+"""Which exceptions are refusals of the project. The generated surroundings play each catcher with each answer."""
+
+import sys
+from decimal import InvalidOperation
+from functools import wraps
+from types import ModuleType
+
+import pytest
+from django.contrib.auth.models import User
+from django.core.exceptions import ValidationError
+from django.db import OperationalError
+from django.http import HttpResponseRedirect, JsonResponse
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.core.errors import InProgress
+from django_idempotency.http.own_exceptions import is_own_refusal
+from example_project.payments.models import Transfer
+from tests.acceptance.scenarios.site import Handling, assert_replays, effect, problem, records, rows
+from tests.acceptance.scenarios.table import answers
+from tests.acceptance.scenarios.ways import async_function, function, viewset
+
+pytestmark = pytest.mark.wide
+
+MODES = [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED, IdempotencyMode.AT_MOST_ONCE]
+ANSWERS = {
+    "400": lambda: JsonResponse({}, status=400),
+    "200": lambda: JsonResponse({"code": "wrong-pin"}),
+    "redirect": lambda: HttpResponseRedirect("/pin/"),
+}
+
+
+class WrongPin(Exception):
+    pass
+
+
+def raised(error, *, cause=None, context=None):
+    error.__cause__, error.__context__ = cause, context
+    return error
+
+
+def count_and_raise(error):
+    def handler(call):
+        effect()
+        raise error
+
+    return handler
+
+
+def catching(view, answer):
+    @wraps(view)
+    def wrapper(request):
+        try:
+            return view(request)
+        except WrongPin:
+            return answer()
+
+    return wrapper
+
+
+def by_decorator(handler, policy, answer):
+    return catching(function(handler, policy), answer)
+
+
+def by_exception_handler(handler, policy, answer):
+    return viewset(handler, policy, get_exception_handler=lambda _: lambda *_: answer())
+
+
+@pytest.mark.usefixtures("committed")
+class TestRequests:
+    @pytest.mark.parametrize("catcher", [by_decorator, by_exception_handler])
+    def test_the_count_of_wrong_pins_stays_and_only_a_redirect_cannot_be_corrected(self, site, case, catcher):
+        for mode in MODES:
+            for name, answer in ANSWERS.items():
+                with case(f"{name} in {mode.name}"):
+                    site.add(catcher(Handling(count_and_raise(WrongPin()), answers()), {"mode": mode}, answer))
+                    first = site.send()
+                    assert_replays(site.send(), first)
+                    assert rows() == 1
+                    corrected = site.send(body={"amount": 2})
+                    assert (corrected.status_code, rows()) == ((422, 1) if name == "redirect" else (201, 2))
+
+    @pytest.mark.parametrize("catcher", [by_decorator, by_exception_handler])
+    def test_without_a_write_a_200_is_replayed_only_in_at_most_once_mode(self, site, case, catcher):
+        def refuse(call):
+            raise WrongPin
+
+        for mode in MODES:
+            with case(mode.name):
+                handler = Handling(refuse)
+                site.add(catcher(handler, {"mode": mode}, ANSWERS["200"]))
+                assert [site.send().json() for _ in range(2)] == [{"code": "wrong-pin"}] * 2
+                assert handler.entered == (1 if mode is IdempotencyMode.AT_MOST_ONCE else 2)
+
+    def test_an_outage_stays_a_crash(self, site, case):
+        for mode in MODES:
+            with case(mode.name):
+                handler = count_and_raise(raised(WrongPin(), cause=ConnectionError()))
+                site.add(by_decorator(handler, {"mode": mode}, ANSWERS["200"]))
+                assert site.send().status_code == 200
+                if mode is IdempotencyMode.AT_MOST_ONCE:
+                    assert problem(site.send()) == "interrupted"
+                else:
+                    assert (rows(), records()) == (0, 0)
+
+    def test_rollback_on_exception_still_rolls_back(self, site, mode):
+        policy = {"mode": mode, "rollback_on_exception": True}
+        site.add(by_decorator(count_and_raise(WrongPin()), policy, ANSWERS["400"]))
+        assert (site.send().status_code, rows(), records()) == (400, 0, 0)
+
+    @pytest.mark.parametrize("way", [function, async_function, viewset])
+    def test_an_exception_that_nobody_catches_rolls_back(self, site, mode, way):
+        site.add(way(count_and_raise(WrongPin()), {"mode": mode}))
+        assert (site.send().status_code, rows(), records()) == (500, 0, 0)
+
+    def test_the_traceback_is_logged_if_a_5xx_takes_the_report_of_the_catcher(self, site, mode, caplog):
+        def report():
+            effect("report")
+            return JsonResponse({}, status=500)
+
+        site.add(by_decorator(count_and_raise(WrongPin()), {"mode": mode}, report))
+        assert (site.send().status_code, rows(), records()) == (500, 0, 0)
+        logged = [each.exc_info[0] for each in caplog.records if each.name == "django_idempotency" and each.exc_info]
+        assert logged == [WrongPin]
+
+
+def test_the_chain_of_an_exception_decides(subtests):
+    harmless = [KeyError(), ValueError(), User.DoesNotExist(), WrongPin()]
+    outages = [TimeoutError(), OperationalError(), ValidationError(""), InvalidOperation(), InProgress()]
+    for link in [*harmless, *outages, ExceptionGroup("", [OSError()])]:
+        with subtests.test(type(link).__name__):
+            chains = [{"cause": link}, {"context": link}, {"context": raised(KeyError(), cause=link)}]
+            verdicts = [is_own_refusal(raised(WrongPin(), **chain), "shop.views.pay") for chain in chains]
+            assert verdicts == [link in harmless] * 3
+
+
+def test_a_chain_with_a_cycle_ends():
+    error = WrongPin()
+    assert is_own_refusal(raised(error, cause=raised(WrongPin(), context=error)), "shop.views.pay")
+
+
+def test_the_classes_of_models_libraries_and_outages_are_no_refusals():
+    class Unreachable(WrongPin, ConnectionError):
+        pass
+
+    class Unavailable(WrongPin):
+        status_code = 503
+
+    models = [User.DoesNotExist(), Transfer.DoesNotExist(), Transfer.MultipleObjectsReturned()]
+    others = [KeyError(), InvalidOperation(), ValidationError(""), InProgress(), Unreachable(), Unavailable()]
+    assert [each for each in [*models, *others] if is_own_refusal(each, "django.views.generic.CreateView")] == []
+
+
+@pytest.mark.parametrize(
+    ("view", "urlconf", "is_own"),
+    [("bank.views.pay", "site.urls", True), ("shop.pay", "bank.urls", True), ("shop.pay", "site.urls", False)],
+)
+def test_an_installed_package_is_the_project_if_it_has_the_view_or_the_urls(
+    monkeypatch, settings, view, urlconf, is_own
+):
+    module = ModuleType("bank.errors")
+    module.__file__ = "/srv/venv/lib/python3.15/site-packages/bank/errors.py"
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    settings.ROOT_URLCONF = urlconf
+    assert is_own_refusal(type("Blocked", (Exception,), {"__module__": module.__name__})(), view) is is_own
