@@ -166,3 +166,16 @@ def test_nothing_is_rehearsed_outside_a_test_run(run):
 
 def test_nothing_is_rehearsed_with_the_switch_off(run):
     assert run("-c", VISIT.format(prepare="django.test.utils.setup_test_environment()"), switch="0") == ""
+
+
+def test_a_rehearsal_knows_the_operations_of_a_protected_ninja_api(run):
+    pytest.importorskip("ninja")
+    listing = run(
+        "-m", "django", "test", "rehearsed.ninja_api", "--settings=rehearsed.ninja_settings", switch="unreached"
+    )
+    assert dict(re.findall(r"(\S+):POST\n    (replayed|not tried|ran twice)", listing)) == {
+        "invoices.create": "replayed",
+        "rehearsed.ninja_api.pay": "replayed",
+        "rehearsed.ninja_api.staff": "not tried",
+    }
+    assert listing.endswith("no test has reached: 1 of 4.\n    refunds.create:POST\n")
