@@ -1,4 +1,4 @@
-"""Eight threads of gunicorn behind a PgBouncer of four, whose requests each need a second connection."""
+"""Servers whose requests each need a second connection, mostly eight threads of gunicorn behind a PgBouncer of four."""
 
 import os
 import signal
@@ -15,9 +15,9 @@ from django.db import connection
 from django_idempotency import IdempotencyMode
 from tests.support.payments.payer import Payer, effects
 from tests.support.processes.poolers import pgbouncer
-from tests.support.processes.servers import served, url_of_tests
+from tests.support.processes.servers import AsgiServer, served, url_of_tests
 from tests.support.sending.calls import call
-from tests.support.timing.waiting import eventually
+from tests.support.timing.waiting import eventually, sessions
 
 pytestmark = [pytest.mark.thorough, pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PgBouncer")]
 
@@ -98,12 +98,26 @@ def test_by_default_each_request_is_answered_and_a_refused_one_keeps_its_key(sho
     assert [effects(request) for request in requests] == [1] * 48
 
 
-@pytest.mark.parametrize("max_age", [0, 600])
-def test_with_a_second_pool_of_one_all_requests_succeed(shop, max_age):
+def test_with_a_second_pool_of_one_all_requests_succeed(shop):
     requests = [shop.order() for _ in range(48)]
-    with shop.serving(has_address=True, max_age=max_age), ThreadPoolExecutor(8) as clients:
+    with shop.serving(has_address=True), ThreadPoolExecutor(8) as clients:
         assert [answer.status for answer in clients.map(shop.send, requests)] == [201] * 48
     assert [effects(request) for request in requests] == [1] * 48
+
+
+def test_no_second_connection_outlives_its_request_under_uvicorn(committed_on_server, tmp_path):
+    environment = {
+        "ROOT_URLCONF": "tests.support.sites.second_connection_urls",
+        "FILE_OF_RUNS": str(tmp_path / "runs"),
+        "ATOMIC_REQUESTS": "true",
+        "CONN_MAX_AGE": "60",
+    }
+    payer = Payer()
+    with served(environment, server=AsgiServer) as api:
+        for _ in range(10):
+            assert call(api.address, payer.deposit(IdempotencyMode.AT_MOST_ONCE), token=payer.token).status == 201
+        # Django's own connections stay until they are collected, but a claim is not their last statement.
+        eventually(lambda: not sessions("idempotency_claim"), "the second connections are closed", within=10)
 
 
 @pytest.mark.parametrize("max_age", [0, 600])

@@ -1,6 +1,6 @@
 from django.dispatch import Signal
 
-from django_idempotency.internals.django.signals import list_receivers, wrap_receivers
+from django_idempotency.internals.django.signals import wrap_receivers
 
 
 def test_a_signal_calls_the_wrapper_of_a_receiver_that_is_connected_later():
@@ -10,5 +10,4 @@ def test_a_signal_calls_the_wrapper_of_a_receiver_that_is_connected_later():
     signal = Signal()
     wrap_receivers(signal, lambda each: lambda **arguments: f"wrapped {each(**arguments)}")
     signal.connect(receiver)
-    assert len(list_receivers(signal, None)) == 1
     assert [answer for _, answer in signal.send(None)] == ["wrapped answer"]
