@@ -12,6 +12,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import partial
 from math import ceil
 from time import sleep
 from typing import NamedTuple
@@ -94,19 +95,22 @@ def claim_key(
     alias = database_for(policy, request.scope)
     if policy.mode is not IdempotencyMode.AT_MOST_ONCE or not transactions.must_stay_open(alias):
         return _claim_key_on(alias, request, policy, transactions, wait)
-    connection = connections[alias]
+    claim: Replay | Claim | None = None
+    second = replaced_connection(alias, partial(second_connection, wait=wait))
     try:
-        with replaced_connection(alias, second_connection) if transactions.is_request_atomic(alias) else nullcontext():
+        with second if transactions.is_request_atomic(alias) else nullcontext():
             claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
-            if isinstance(claim, Claim):
-                claim.move_to(connection, transactions)
     except NoSecondConnection as refusal:
         transactions.undo_request()  # First, because other requests wait for its connection.
+        if isinstance(claim, Claim):  # The key is claimed, but the transaction that the view needs is lost.
+            claim.move_to(connections[alias], claim.transactions)
+            claim.give_up(refusal)
         refusal.record_id = record_id(request.scope, request.key)
         _log_refusal(refusal.record_id, refusal)
         _make_reporter(alias, request, policy, refusal.record_id).report_arrival(outcome_of(refusal))
         raise
     if isinstance(claim, Claim):
+        claim.move_to(connections[alias], transactions)
         transactions.open()
     elif claim.response.status >= 400:
         transactions.undo_request()  # Otherwise, the retry of a refusal would spend what the refusal has given back.
