@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 from django.db import Error, connection
 from django.utils import timezone
+from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown, SilentTooLong
@@ -14,7 +15,9 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, problem, records, rows
 from tests.acceptance.scenarios.ways import Reply, function, viewset
+from tests.support.timing.crowds import Crowd
 from tests.support.timing.silence import outlast_the_limit
+from tests.support.timing.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL limits silence")
@@ -47,6 +50,39 @@ def test_a_view_may_be_silent_for_longer_than_its_lease(site, short_lease):
     first = site.send()
     assert_replays(site.send(), first)
     assert (first.status_code, rows()) == (201, 1)
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="SQLite renews no lease")
+@pytest.mark.parametrize("claims_on", ["its own connection", "a second connection"])
+def test_an_at_most_once_view_keeps_its_lease_while_it_sends_queries_and_loses_it_in_silence(
+    site, settings, in_atomic_requests, claims_on
+):
+    def initial(self, request, *args, **kwargs):
+        APIView.initial(self, request, *args, **kwargs)
+        if not handler.entered:
+            effect()
+
+    def is_leased_beyond_cap():
+        key = IdempotencyKey.objects.get()
+        return key.lease_expires_at - key.claimed_at > 5.5 * SECOND
+
+    def retry():
+        return problem(crowd.start(site.send).result())
+
+    def work(call):
+        eventually(is_leased_beyond_cap, "the lease is renewed after RENEWAL_CAP", within=15, pause=0.05)
+        problems.append(retry())
+        eventually(lambda: retry() == "interrupted", "the silent view loses its lease", pause=0.2)
+        return Reply(201)
+
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"LEASE": 3 * SECOND, "RENEWAL_CAP": 1.5 * SECOND}
+    in_atomic_requests(claims_on == "a second connection")
+    handler, problems = Handling(work), []
+    site.add(viewset(handler, {"mode": "at_most_once", "max_wait": SECOND / 100}, initial=initial))
+    with Crowd() as crowd:
+        first = site.send()
+    assert (first.status_code, problems) == (201, ["in-progress"])
+    assert_replays(site.send(), first)
 
 
 @postgres_only
