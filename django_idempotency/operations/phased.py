@@ -322,7 +322,7 @@ class PhasedClaim(Claim):
         nesting = db.read_nesting(connection)
         try:
             atomic = transaction.atomic(using=connection.alias, durable=True)
-            with not_left_open(connection):
+            with not_left_open(connection), db.beginning_as_writer(connection):
                 atomic.__enter__()
             block = self.block = Block(connection, atomic)
             try:
