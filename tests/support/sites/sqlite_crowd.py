@@ -29,13 +29,26 @@ from rest_framework.views import APIView  # noqa: E402
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy  # noqa: E402
 from django_idempotency.drf import IdempotencyMixin  # noqa: E402
+from django_idempotency.operations import operation  # noqa: E402
+
+
+def create_group(name):
+    """Read first, and then write, as most views do."""
+    assert not Group.objects.filter(name=name).exists()
+    return Group.objects.create(name=name).pk
+
+
+@operation("groups.create")
+def run_in_phase(op, *, name):
+    return op.finish(lambda: create_group(name))
 
 
 class GroupView(IdempotencyMixin, APIView):
     idempotency_policy = IdempotencyPolicy(scope=lambda request: "anybody", mode=IdempotencyMode[sys.argv[2]])
 
     def post(self, request):
-        return Response({"id": Group.objects.create(name=request.data["name"]).pk}, status=201)
+        name = request.data["name"]
+        return Response({"id": run_in_phase(name=name) if sys.argv[2] == "PHASED" else create_group(name)}, status=201)
 
 
 urlpatterns = [path("groups/", GroupView.as_view())]
