@@ -4,6 +4,8 @@ from django.db import migrations, models
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.state import ProjectState
 
+from ._waiting import ImpatientMigration
+
 _ADD_ON_MARIADB = (
     "ALTER TABLE idempotency_staged_task ADD COLUMN scope longtext CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin NULL"
 )
@@ -22,7 +24,7 @@ class AddExactScope(migrations.AddField):
             schema_editor.execute(_ADD_ON_MARIADB, params=None)
 
 
-class Migration(migrations.Migration):
+class Migration(ImpatientMigration):
     dependencies = [("django_idempotency", "0010_task_record")]
 
     operations = [AddExactScope("StagedTask", "scope", models.TextField(null=True))]
