@@ -1,9 +1,13 @@
 """The checks judge by the command that runs them, however it was started."""
 
+from contextlib import nullcontext
+
 import pytest
 from django.core.management import call_command, execute_from_command_line
 from django.core.management.base import SystemCheckError
 
+from django_idempotency.transactions.connecting import own_connection, replaced_connection
+from example_project.demo.ports import reserve_port
 from tests.support.processes.inside_command import run_inside
 
 # The example project has operations, and nobody has swept the database of the tests: W050.
@@ -41,3 +45,13 @@ def test_the_check_that_the_test_runner_calls_expects_no_sweeper(capsys):
 def test_migrate_under_call_command_expects_no_sweeper(capsys):
     call_command("migrate", plan=True, skip_checks=False)
     assert "W050" not in capsys.readouterr().err
+
+
+def test_the_tag_of_the_package_needs_no_database_unless_one_is_named():
+    with own_connection("default") as down:
+        down.settings_dict.update(HOST="127.0.0.1", PORT=reserve_port(), NAME="/no/such/database")
+        with replaced_connection("default", lambda _: nullcontext(down)):
+            call_command("check", "--tag", "idempotency")
+            for asking in (["--database", "default"], ["--tag", "database"]):
+                with pytest.raises(SystemCheckError, match="E030"):
+                    call_command("check", "--tag", "idempotency", *asking)
