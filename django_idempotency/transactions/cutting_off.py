@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from threading import Event
+from time import monotonic
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -22,22 +23,41 @@ class CutOff(Exception):
     """The block has lasted too long, and its connection is broken."""
 
 
+class Timer:
+    """Breaks a socket when its seconds have passed, unless it is stopped or restarted before."""
+
+    has_cut = False
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._is_stopped = Event()
+
+    def restart(self) -> None:
+        self._deadline = monotonic() + self._seconds
+
+    def stop(self) -> None:
+        self._is_stopped.set()
+
+    def run(self, line: socket.socket) -> None:
+        self.restart()
+        while (left := self._deadline - monotonic()) > 0:
+            if self._is_stopped.wait(left):
+                return
+        self.has_cut = True
+        with suppress(OSError):
+            line.shutdown(socket.SHUT_RDWR)
+
+
 @contextmanager
-def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[Event]:
-    """Break the connection if this block lasts too long. The event is set when that happens.
+def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[Timer]:
+    """Break the connection if this block lasts too long.
 
     If the block opens the connection, the seconds count from then on. Connecting has its own limit for each host, and
     may use that up before a later host answers.
 
     :raises CutOff: the connection was broken.
     """
-    has_ended, is_cut = Event(), Event()
-
-    def cut(line: socket.socket) -> None:
-        if not has_ended.wait(seconds):
-            is_cut.set()
-            with suppress(OSError):
-                line.shutdown(socket.SHUT_RDWR)
+    timer = Timer(seconds)
 
     def watch() -> None:
         if connection.vendor != "postgresql":
@@ -47,8 +67,8 @@ def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[E
         # The thread gets a duplicate, because the driver may close its descriptor, whose number would be used again.
         line = stack.enter_context(socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM))
         with suppress(RuntimeError):  # The process has too many threads, so the block has no limit.
-            stack.callback(start_thread("cutting-off", lambda: cut(line)).join)
-        stack.callback(has_ended.set)
+            stack.callback(start_thread("cutting-off", lambda: timer.run(line)).join)
+        stack.callback(timer.stop)
 
     try:
         with ExitStack() as stack:
@@ -57,11 +77,11 @@ def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[E
                 stack.enter_context(db.calling_before_set_up(connection, watch))
             else:
                 watch()
-            yield is_cut
+            yield timer
     except Exception:
-        if not is_cut.is_set():
+        if not timer.has_cut:
             raise
-    if is_cut.is_set():
+    if timer.has_cut:
         if connection.connection is not None:
             connection.connection.close()  # Otherwise, Django or its pool might not notice, and use it again.
         raise CutOff

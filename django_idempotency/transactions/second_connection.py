@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from contextvars import ContextVar
 from random import uniform
-from threading import Event
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -21,7 +20,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.contexts import contextmanager
 from ..core.errors import StoreUnavailable
 from .connecting import copy_connection, find_second_address, replaced_connection
-from .cutting_off import LONGEST_WAIT, CutOff, cut_off_after
+from .cutting_off import LONGEST_WAIT, CutOff, Timer, cut_off_after
 from .errors import error_class, is_connection_failure
 
 _WAIT_IN_SHARED_POOL = (1.0, 1.5)
@@ -36,7 +35,8 @@ _IDENTITY = {
     "mysql": "SELECT @@hostname, @@port, @@datadir, @@server_id, DATABASE()",
 }
 
-_is_own_cut: ContextVar[Event | None] = ContextVar("django_idempotency_is_own_cut", default=None)
+_timer: ContextVar[Timer | None] = ContextVar("django_idempotency_second_connection_timer", default=None)
+"""The timer that breaks the request's own connection, while the request claims on a second one."""
 
 
 class NoSecondConnection(StoreUnavailable):
@@ -44,10 +44,10 @@ class NoSecondConnection(StoreUnavailable):
 
 
 @contextmanager
-def second_connection(alias: str, wait: float = 0.0) -> Iterator[BaseDatabaseWrapper]:
+def second_connection(alias: str, max_wait: float = 0.0) -> Iterator[BaseDatabaseWrapper]:
     """Provide a new connection that has just answered, and close it at the end.
 
-    :param wait: the seconds for which the block may wait on purpose, as for a duplicate.
+    :param max_wait: the seconds for which one try to claim may wait for a lock.
     :raises NoSecondConnection: it has not answered, or leads to another database. Or the block has taken so long that
         the request's own connection was broken, and the caller must give up the claim that it has made there.
     """
@@ -57,21 +57,23 @@ def second_connection(alias: str, wait: float = 0.0) -> Iterator[BaseDatabaseWra
     options["connect_timeout"] = min(int(options["connect_timeout"] or 0) or LONGEST_WAIT, LONGEST_WAIT)
     with closing(second):
         _probe(own, second, has_address=bool(address))
+        limit = nullcontext() if address else cut_off_after(LONGEST_WAIT + max_wait, own)
         try:
-            with (
-                nullcontext() if address else cut_off_after(LONGEST_WAIT + wait, own) as is_cut,
-                _is_own_cut.set(is_cut),
-            ):
+            with limit as timer, _timer.set(timer):
                 yield second
         except CutOff as error:
             raise _explain(alias, error) from error
 
 
-def require_own_connection() -> None:
-    """:raises StoreUnavailable: the request's own connection was broken while it claimed on a second one."""
-    is_cut = _is_own_cut.get()
-    if is_cut is not None and is_cut.is_set():
-        raise StoreUnavailable("the connection was lost")
+def note_progress() -> None:
+    """Give a claim on a second connection its time anew, so that a duplicate can keep trying. Otherwise, do nothing.
+
+    :raises StoreUnavailable: it is too late, because the request's own connection is broken.
+    """
+    if timer := _timer.get():
+        timer.restart()
+        if timer.has_cut:
+            raise StoreUnavailable("the request has ended its own connection")
 
 
 def _probe(own: BaseDatabaseWrapper, second: BaseDatabaseWrapper, *, has_address: bool) -> None:

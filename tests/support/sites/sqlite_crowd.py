@@ -35,7 +35,7 @@ from django_idempotency.operations import operation  # noqa: E402
 def create_group(name):
     """Read first, and then write, as most views do."""
     assert not Group.objects.filter(name=name).exists()
-    return Group.objects.create(name=name).pk
+    return {"id": Group.objects.create(name=name).pk}
 
 
 @operation("groups.create")
@@ -47,8 +47,9 @@ class GroupView(IdempotencyMixin, APIView):
     idempotency_policy = IdempotencyPolicy(scope=lambda request: "anybody", mode=IdempotencyMode[sys.argv[2]])
 
     def post(self, request):
-        name = request.data["name"]
-        return Response({"id": run_in_phase(name=name) if sys.argv[2] == "PHASED" else create_group(name)}, status=201)
+        if sys.argv[2] == "PHASED":
+            return run_in_phase(name=request.data["name"])
+        return Response(create_group(request.data["name"]), status=201)
 
 
 urlpatterns = [path("groups/", GroupView.as_view())]

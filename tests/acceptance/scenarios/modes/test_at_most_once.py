@@ -151,10 +151,11 @@ def test_the_view_has_the_cursors_that_it_has_without_a_key(site):
     """A tracer replaces ``cursor_factory`` for each connection, so a class that is made for each would leak."""
 
     def look(call):
-        return Reply(201, [id(getattr(connection.connection, "cursor_factory", None)), connection.execute_wrappers])
+        return Reply(201, [id(getattr(connection.connection, "cursor_factory", None))])
 
     serve(site, look, required=False)
     assert site.send().json() == site.send(None).json()
+    assert connection.execute_wrappers == []
 
 
 @wide

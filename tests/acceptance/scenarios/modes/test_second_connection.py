@@ -2,6 +2,7 @@
 
 import os
 import socket
+import time
 from contextlib import ExitStack, closing
 from datetime import timedelta
 from threading import Event
@@ -11,6 +12,7 @@ import pytest
 from django.contrib.auth.models import User
 from django.db import connection, connections
 from django.db.backends.signals import connection_created
+from django.test import override_settings
 from django.utils import timezone
 from rest_framework.views import APIView
 
@@ -179,8 +181,27 @@ def test_a_claim_goes_to_the_second_host_if_the_first_is_silent(site, handler, s
 
 
 @on_postgresql
+@pytest.mark.thorough
+def test_a_duplicate_may_keep_trying_for_longer_than_one_try_may_take(site, handler):
+    def initial(self, request, *args, **kwargs):
+        APIView.initial(self, request, *args, **kwargs)
+        effect()
+
+    def work(call):
+        duplicates.append(crowd.start(site.send, to="/slow/"))
+        time.sleep(3.5)
+        return Reply(201)
+
+    duplicates, fields = [], {"mode": "at_most_once", "duplicates_wait": True}
+    site.add(viewset(Handling(work), fields, initial=initial), "slow")
+    with override_settings(IDEMPOTENCY={"MAX_WAIT": timedelta(milliseconds=50)}), Crowd() as crowd:
+        first = site.send(to="/slow/")
+    assert_replays(duplicates[0].result(), first)
+
+
+@on_postgresql
 @pytest.mark.full
-def test_the_limit_of_the_probe_does_not_end_a_slow_claim(site, handler):
+def test_the_limit_of_the_probe_does_not_end_a_slow_claim(site, handler, settings):
     def delay(execute, sql, params, many, context):
         if "idempotency_claim" in sql:
             has_waited.set()
@@ -191,6 +212,7 @@ def test_the_limit_of_the_probe_does_not_end_a_slow_claim(site, handler):
         connection.execute_wrappers.append(delay)
 
     has_waited = Event()
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"MAX_WAIT": timedelta(seconds=30)}
     connection_created.connect(watch)
     try:
         assert (site.send().status_code, has_waited.is_set()) == (201, True)
