@@ -96,7 +96,7 @@ def claim_key(
     if policy.mode is not IdempotencyMode.AT_MOST_ONCE or not transactions.must_stay_open(alias):
         return _claim_key_on(alias, request, policy, transactions, wait)
     claim: Replay | Claim | None = None
-    second = replaced_connection(alias, partial(second_connection, wait=wait))
+    second = replaced_connection(alias, partial(second_connection, max_wait=policy.max_wait.total_seconds()))
     try:
         with second if transactions.is_request_atomic(alias) else nullcontext():
             claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
