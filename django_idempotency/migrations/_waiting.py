@@ -16,7 +16,19 @@ from ..internals.django.migrations import EnclosedMigration
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 
-_SECONDS = 5
+# For each database: the query that reads its limits, the statement that sets them, and five seconds in their unit.
+_LIMITS = {
+    "postgresql": (
+        "SELECT setting::int FROM pg_settings WHERE name = 'lock_timeout'",
+        "SELECT set_config('lock_timeout', %s::text, {is_local})",
+        5000,
+    ),
+    "mysql": (
+        "SELECT @@lock_wait_timeout, @@innodb_lock_wait_timeout",
+        "SET lock_wait_timeout = %s, innodb_lock_wait_timeout = %s",
+        5,
+    ),
+}
 
 
 class ImpatientMigration(EnclosedMigration):
@@ -24,9 +36,8 @@ class ImpatientMigration(EnclosedMigration):
 
     @contextmanager
     def enclose(self, connection: BaseDatabaseWrapper) -> Iterator[None]:
-        limit = {"postgresql": _limit_postgresql, "mysql": _limit_mysql}.get(connection.vendor, nullcontext)
         try:
-            with limit(connection):
+            with _limit_waiting(connection) if connection.vendor in _LIMITS else nullcontext():
                 yield
         except DatabaseFailure as error:
             if sqlstate(error) != sqlstates.LOCK_NOT_AVAILABLE:
@@ -38,28 +49,17 @@ class ImpatientMigration(EnclosedMigration):
 
 
 @contextmanager
-def _limit_postgresql(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    is_local = connection.in_atomic_block  # Behind a pooler, a setting of the session would reach other clients.
-    change = "SELECT set_config('lock_timeout', %s::text, %s)"
+def _limit_waiting(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Shorten the limits of the session for this block. A limit of 0 means that there is none."""
+    read, change, longest = _LIMITS[connection.vendor]
+    # Behind a pooler, a setting that outlasts its transaction would reach other clients.
+    change = change.format(is_local=connection.in_atomic_block)
     with connection.cursor() as cursor:
-        cursor.execute("SELECT setting::int FROM pg_settings WHERE name = 'lock_timeout'")
-        (before,) = cursor.fetchone()
-        cursor.execute(change, [min(before or 1000 * _SECONDS, 1000 * _SECONDS), is_local])
+        cursor.execute(read)
+        before = cursor.fetchone()
+        cursor.execute(change, [min(each or longest, longest) for each in before])
         try:
             yield
         finally:
             if not db.cannot_commit(connection):  # Otherwise, the rollback restores the setting.
-                cursor.execute(change, [before, is_local])
-
-
-@contextmanager
-def _limit_mysql(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    change = "SET lock_wait_timeout = %s, innodb_lock_wait_timeout = %s"
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT @@lock_wait_timeout, @@innodb_lock_wait_timeout")
-        before = cursor.fetchone()
-        cursor.execute(change, [min(each, _SECONDS) for each in before])
-        try:
-            yield
-        finally:
-            cursor.execute(change, before)
+                cursor.execute(change, before)

@@ -29,8 +29,8 @@ EXEMPT = {
 
 _LISTS = {
     "is an undocumented name of Django": """
-        atomic_blocks chunked_cursor close_at closed_in_transaction commit_on_exit errors_occurred execute_wrappers
-        needs_rollback run_and_clear_commit_hooks run_on_commit savepoint_ids""",
+        atomic_blocks chunked_cursor close_at closed_in_transaction commit_on_exit deferred_sql errors_occurred
+        execute_wrappers needs_rollback run_and_clear_commit_hooks run_on_commit savepoint_ids""",
     "is an undocumented name of asgiref": "main_event_loop task_context threadlocal",
     "is an undocumented name of Celery": "add_around signature_from_request",
     "is an undocumented name of Django Ninja": "OPERATION_ENDPOINT_KEY auth_callbacks",
