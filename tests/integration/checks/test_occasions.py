@@ -52,6 +52,10 @@ def test_the_tag_of_the_package_needs_no_database_unless_one_is_named():
         down.settings_dict.update(HOST="127.0.0.1", PORT=reserve_port(), NAME="/no/such/database")
         with replaced_connection("default", lambda _: nullcontext(down)):
             call_command("check", "--tag", "idempotency")
-            for asking in (["--database", "default"], ["--tag", "database"]):
-                with pytest.raises(SystemCheckError, match="E030"):
-                    call_command("check", "--tag", "idempotency", *asking)
+            with pytest.raises(SystemCheckError, match="E030"):
+                call_command("check", "--tag", "idempotency", "--database", "default")
+
+
+def test_the_tag_of_databases_asks_them_all_as_django_does(capsys):
+    call_command("check", "--tag", "database")
+    assert "W050" in capsys.readouterr().err

@@ -48,7 +48,7 @@ class GroupView(IdempotencyMixin, APIView):
 
     def post(self, request):
         if sys.argv[2] == "PHASED":
-            return run_in_phase(name=request.data["name"])
+            return Response(run_in_phase(name=request.data["name"]).data, status=201)
         return Response(create_group(request.data["name"]), status=201)
 
 
