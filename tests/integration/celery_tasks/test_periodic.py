@@ -40,6 +40,13 @@ def test_it_takes_no_more_than_it_is_allowed_to_nor_when_its_time_is_over(outsid
     assert tasks.sweep() == {"default": {"finished": 1}}, "it stops between two claims, and not in the middle of one"
 
 
+@pytest.mark.wide
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("job", ["sweep", "make_partitions", "prune"])
+def test_a_job_runs_with_a_keyword_that_the_project_adds_to_each_message(job):
+    assert getattr(tasks, job).delay(tenant="acme").get().keys() <= {"default"}
+
+
 class TestDatabases:
     @pytest.fixture
     def two(self, lab, settings):

@@ -46,6 +46,20 @@ def test_the_jobs_run_once_beside_those_of_the_project(tmp_path, project):
     assert run_beat(tmp_path) == [*JOBS, "shop.own"]
 
 
+def test_the_jobs_are_sent_if_the_class_of_all_tasks_adds_a_keyword(tmp_path):
+    with_tenant = """
+import celery
+
+class WithTenant(celery.Task):
+    def apply_async(self, args=None, kwargs=None, **options):
+        return super().apply_async(args, {**(kwargs or {}), "tenant": "acme"}, **options)
+
+app.task_cls = WithTenant
+"""
+    write_project(tmp_path, after=with_tenant)
+    assert run_beat(tmp_path) == JOBS
+
+
 def test_a_worker_with_a_beat_of_its_own_sends_the_jobs(tmp_path):
     write_project(tmp_path, after=LATE.format("shop.own"))
     assert run_beat(tmp_path, WORKER_WITH_BEAT) == [*JOBS, "shop.own"]
