@@ -1,8 +1,14 @@
 """Undocumented names of asgiref."""
 
+import asyncio
+import os
+from collections.abc import Callable
+from contextvars import Context, ContextVar
 lazy from concurrent.futures import Executor
 
-from asgiref.sync import AsyncToSync, SyncToAsync
+from asgiref.sync import AsyncToSync, SyncToAsync, _restore_context
+
+from ..core.threads import start_thread
 
 
 def shield_coroutines() -> None:
@@ -14,3 +20,24 @@ def shield_coroutines() -> None:
 def find_waiting_thread() -> Executor | None:
     """In an event loop, return the executor of the thread that waits for this code in ``async_to_sync()``."""
     return getattr(AsyncToSync.executors, "current", None)
+
+
+def build_context(values: dict[ContextVar[object], object]) -> Context:
+    """Return a context for this thread. In a plain copy, only the first thread could read an ``asgiref.Local``."""
+    context = Context()
+    context.run(_restore_context, values)  # type: ignore[arg-type]
+    return context
+
+
+def call_with_daemon_loop(function: Callable[..., object], *args: object) -> None:
+    """Give ``async_to_sync()`` an event loop in a daemon. If its own one hung, the process could not exit."""
+    loop, of_thread = asyncio.new_event_loop(), SyncToAsync.threadlocal
+    thread = start_thread("loop", loop.run_forever)
+    of_thread.main_event_loop, of_thread.main_event_loop_pid = loop, os.getpid()
+    try:
+        function(*args)
+    finally:
+        of_thread.main_event_loop = None
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()

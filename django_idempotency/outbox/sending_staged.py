@@ -12,9 +12,12 @@ A task is a row of ``StagedTask``, which is read as one of three kinds of messag
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
 
 from django.db import connections
 
+from ..internals.asgiref import call_with_daemon_loop
 from ..models import StagedTask
 from . import staged_tasks
 from .dispatching import BATCH_SECONDS, Dispatcher, keep, leaving_to_sweep
@@ -22,7 +25,7 @@ from .errors import BrokerUnreachable
 from .queues.base import DeferredMessage, Message, UnbuiltMessage
 from .sending_deferred import send_once
 from .stored_messages import build_and_save_message, read_message
-from .threads import send_within, try_to_send
+from .threads import is_hanging, send_within, try_to_send
 
 Attempts = dict[StagedTask, Exception | None]
 """The error of each task that was tried, or None if it was sent."""
@@ -87,9 +90,11 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
             attempts = _send_batch(dispatcher, rows)
         finally:
             dispatcher.record()
+        # If an immediate task is still running, the later rows of its request stay hidden. Other requests go on.
+        rows = [row for row in rows if not is_hanging(row.record_id)]
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
-        unreachable |= {row.name for row, error in attempts.items() if isinstance(error, BrokerUnreachable)}
+        unreachable |= {row.name for row in rows if isinstance(attempts.get(row), BrokerUnreachable)}
         unreachable |= dispatcher.passed_over  # Otherwise, they could overtake the task that has failed.
         if should_stop():
             break
@@ -110,6 +115,8 @@ def _send_batch(dispatcher: Dispatcher, rows: Sequence[StagedTask]) -> Attempts:
             attempts[row] = error
         else:
             if isinstance(message, DeferredMessage):
+                if message.broker is None:  # An immediate task may hang too, so its request counts as its broker.
+                    message = replace(message, broker=row.record_id, send=partial(call_with_daemon_loop, message.send))
                 deferred[row] = message
             else:
                 by_broker[message.broker][row] = message

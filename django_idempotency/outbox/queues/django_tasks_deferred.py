@@ -6,25 +6,26 @@ person. To keep an outage from having that effect, the backend is first asked fo
 """
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from contextlib import suppress
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
-from datetime import tzinfo
+from datetime import datetime, timedelta
 from functools import partial
 from typing import cast
 from uuid import uuid4
 
 from asgiref.sync import sync_to_async
-from django.apps import apps
 from django.db import InterfaceError, OperationalError, router
 from django.tasks import TaskResult
 from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.backends.immediate import ImmediateBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone, translation
 from django.utils.functional import SimpleLazyObject
 from django.utils.json import normalize_json
+from django.utils.module_loading import import_string
 from msgspec import EncodeError
 
 from ...claims.base import current_claim, find_current_claim, note_effect
@@ -32,7 +33,7 @@ from ...claims.queue_calls import sender_of_task
 from ...core.contexts import contextmanager
 from ...core.values.documents import BeyondLimit
 from ...internals import redis
-from ...internals.asgiref import find_waiting_thread
+from ...internals.asgiref import build_context, find_waiting_thread
 from ...storage.tenants import in_schemas, read_schemas
 from ...transactions.autocommit import reads_fail_alone
 from .. import deferring
@@ -43,48 +44,66 @@ from .django_tasks import AnyTask, find_task, pack_options
 
 type AnyResult = TaskResult[..., object]
 
+_OWN = "django_idempotency_"
+"""How the names of this package's context variables begin."""
+
 # Classes by their paths, because a project has few of them installed, and importing one may set up its queue.
 _LEFT_ALONE = {
     "django.tasks.backends.dummy.DummyBackend",  # It only collects tasks.
+    "django_tasks.backends.dummy.DummyBackend",
     # The messages of their queues are deferred, and their results have an id at once.
     "django_tasks_celery.backend.CeleryBackend",
     "django_tasks_rq.backend.RQBackend",
     "huey.contrib.djhuey.tasks_backend.HueyBackend",
 }
-_DATABASE_BACKEND, _ITS_MODEL = "django_tasks_db.backend.DatabaseBackend", "django_tasks_database.DBTaskResult"
+_IMMEDIATE = {"django.tasks.backends.immediate.ImmediateBackend", "django_tasks.backends.immediate.ImmediateBackend"}
+_MODELS_OF_BACKENDS = {
+    "django_tasks_db.backend.DatabaseBackend": "django_tasks_db.models.DBTaskResult",
+    "django_vtasks.backends.db.DatabaseTaskBackend": "django_vtasks.db.models.QueuedTask",
+    "steady_queue.backend.SteadyQueueBackend": "steady_queue.models.Job",
+}
 
 
 def enqueue(original: Callable[..., AnyResult], task: AnyTask, /, *args: object, **kwargs: object) -> AnyResult:
-    if _is_left_alone(task.get_backend()):
+    backend = task.get_backend()
+    if _name_classes(backend) & _LEFT_ALONE or _commits_with_key(backend):
         return original(task, *args, **kwargs)
-    if deferring.must_defer():
-        return _defer(task, args, kwargs)
-    with _apart_from_key():
-        result = original(task, *args, **kwargs)
-    note_effect()
+    if (result := _try_to_defer(task, args, kwargs)) is None:
+        with _apart_from_key():
+            result = original(task, *args, **kwargs)
+        note_effect()
     return result
 
 
 async def aenqueue(
     original: Callable[..., Awaitable[AnyResult]], task: AnyTask, /, *args: object, **kwargs: object
 ) -> AnyResult:
-    if _is_left_alone(task.get_backend()):
+    backend = task.get_backend()
+    if _name_classes(backend) & _LEFT_ALONE:
         return await original(task, *args, **kwargs)
+    if _commits_with_key(backend):  # The aenqueue() of dj-queue would write on another connection.
+        return await sync_to_async(backend.enqueue)(task, args, kwargs)  # type: ignore[arg-type]
     # Only the thread of the request knows what has been written, and for which tenant.
-    if await sync_to_async(deferring.must_defer)():
-        return await sync_to_async(_defer)(task, args, kwargs)
-    with _apart_from_key():
-        result = await original(task, *args, **kwargs)
-    note_effect()
+    if (result := await sync_to_async(_try_to_defer)(task, args, kwargs)) is None:
+        with _apart_from_key():
+            result = await original(task, *args, **kwargs)
+        note_effect()
     return result
 
 
-def _is_left_alone(backend: BaseTaskBackend) -> bool:
-    classes = {f"{each.__module__}.{each.__qualname__}" for each in type(backend).__mro__}
-    claim = find_current_claim()
-    if _DATABASE_BACKEND in classes and claim is not None:
-        return router.db_for_write(apps.get_model(_ITS_MODEL)) == claim.store.alias
-    return not classes.isdisjoint(_LEFT_ALONE)
+def _name_classes(backend: BaseTaskBackend) -> set[str]:
+    return {f"{each.__module__}.{each.__qualname__}" for each in type(backend).__mro__}
+
+
+def _commits_with_key(backend: BaseTaskBackend) -> bool:
+    """Return whether the backend keeps its tasks in the database of the key. No interface of Django tells that."""
+    classes, claim = _name_classes(backend), find_current_claim()
+    aliases = [
+        router.db_for_write(import_string(_MODELS_OF_BACKENDS[each])) for each in classes & {*_MODELS_OF_BACKENDS}
+    ]
+    if "dj_queue.backend.DjQueueBackend" in classes:  # It asks no router.
+        aliases.append(import_string("dj_queue.db.get_database_alias")(backend.alias))
+    return claim is not None and claim.store.alias in aliases
 
 
 @contextmanager
@@ -99,25 +118,57 @@ def _apart_from_key() -> Iterator[None]:
         yield
 
 
-def _defer(task: AnyTask, args: tuple[object, ...], kwargs: dict[str, object]) -> AnyResult:
+def _try_to_defer(task: AnyTask, args: tuple[object, ...], kwargs: dict[str, object]) -> AnyResult | None:
+    """Return None if the backend must be called at once."""
+    if not deferring.must_defer():
+        return None
     task.get_backend().validate_task(task)
-    # This refuses what each TaskResult would, and copies what the view may change later.
-    plain_args = cast("list[object]", normalize_json(args))
-    plain_kwargs = cast("dict[str, object]", normalize_json(kwargs))
-    call = _Call(task, plain_args, plain_kwargs, read_schemas())
-    deferred = partial(DeferredCall, task.module_path, read=call.build_message, task_ids=frozenset({call.id}))
     try:
-        deferring.defer(deferred(call.pack()))
+        plain_args, plain_kwargs = normalize_json([args, kwargs])  # A copy, because the view may change them later.
+    except TypeError, ValueError:
+        return None  # Most backends refuse such arguments, but some take a UUID or a model.
+    call = _Call(task, plain_args, plain_kwargs, read_schemas(), copy_context())
+    message = call.build_message()
+    options = {"read": lambda: message, "task_ids": frozenset({call.id}), "is_immediate": message.broker is None}
+    try:
+        deferring.defer(DeferredCall(task.module_path, call.pack(), **options))
     except BeyondLimit:
-        deferring.defer(deferred(b""))
+        deferring.defer(DeferredCall(task.module_path, b"", **options))
     # In a hook of on_commit, it is sent by now.
     return call.result or cast("AnyResult", SimpleLazyObject(call.read_result))
 
 
 def read(
-    name: str, options: dict[str, object], args: list[object], kwargs: dict[str, object], schemas: dict[str, str]
+    name: str,
+    options: dict[str, object],
+    args: list[object],
+    kwargs: dict[str, object],
+    schemas: dict[str, str],
+    *,
+    as_json: str = "",
 ) -> DeferredMessage:
-    return _Call(find_task(name, options), args, kwargs, schemas).build_message()
+    if as_json:
+        args, kwargs = json.loads(as_json)
+    task = find_task(name, options)
+    context = copy_context()
+    if "locale" in options:  # Rows of 4.0.0 have none.
+        context.run(_activate_locale, *cast("list[str]", options["locale"]))
+    return _Call(task, args, kwargs, schemas, context).build_message()
+
+
+def _pack_locale() -> tuple[str | None, str | int]:
+    """Return the language, and the name of the time zone, or its offset in minutes if it has no name."""
+    zone = timezone.get_current_timezone()
+    name = getattr(zone, "key", None)
+    return translation.get_language(), name or cast("timedelta", datetime.now(zone).utcoffset()) // timedelta(minutes=1)
+
+
+def _activate_locale(language: str | None, zone: str | int) -> None:
+    timezone.activate(zone if isinstance(zone, str) else timezone.get_fixed_timezone(zone))
+    if language is None:
+        translation.deactivate_all()
+    else:
+        translation.activate(language)
 
 
 @dataclass(repr=False)  # A report of an error would show the arguments.
@@ -126,47 +177,60 @@ class _Call:
     args: list[object]
     kwargs: dict[str, object]
     schemas: dict[str, str]
+    context: Context
+    """The context variables of the call, such as its language or its tenant, which the view may change afterwards."""
     id: str = field(default_factory=lambda: str(uuid4()))
     """Finds the deferred message in this request. The backend chooses another one for the result."""
     result: AnyResult | None = None
-    # An immediate task has those of its call, which the view may have left by the time of the COMMIT.
-    language: str | None = field(default_factory=translation.get_language)
-    time_zone: tzinfo = field(default_factory=timezone.get_current_timezone)
 
     def pack(self) -> bytes:
         """Return nothing if another process could not repeat the call."""
-        arguments = {"name": self.task.module_path, "args": self.args, "kwargs": self.kwargs, "schemas": self.schemas}
         try:
-            return common.pack("django_tasks", {**arguments, "options": pack_options(self.task)})
+            options = pack_options(self.task) | {"locale": _pack_locale()}  # There, a sweeper of 4.0.0 ignores it.
+            call = {"name": self.task.module_path, "options": options, "schemas": self.schemas}
+            with suppress(EncodeError, OverflowError, TypeError, ValueError):
+                return common.pack("django_tasks", call | {"args": self.args, "kwargs": self.kwargs})
+            # JSON turns each key into text, but unlike MessagePack it takes a huge integer or half a surrogate pair.
+            as_json = json.dumps([self.args, self.kwargs])
+            return common.pack("django_tasks", call | {"args": [], "kwargs": {}, "as_json": as_json})
         except EncodeError, ImportError, OverflowError, RecursionError, TypeError, ValueError:
             return b""
 
     def build_message(self) -> DeferredMessage:
-        is_immediate = isinstance(self.task.get_backend(), ImmediateBackend)
-        return DeferredMessage(self._connect, self._send, None if is_immediate else self.task.backend, task_id="")
+        broker = None if _name_classes(self.task.get_backend()) & _IMMEDIATE else self.task.backend
+        connect, send = partial(self._run_as_called, self._connect), partial(self._run_as_called, self._send)
+        return DeferredMessage(connect, send, broker, task_id="")
 
-    def _connect(self, _: object) -> None:
+    def _run_as_called(self, function: Callable[[], None], _producers: object = None) -> None:
+        """Restore the context of the call. Only our own variables must tell the present state, such as the COMMIT."""
+        values = {variable: value for variable, value in self.context.items() if not variable.name.startswith(_OWN)}
+        values |= {variable: value for variable, value in copy_context().items() if variable.name.startswith(_OWN)}
+        build_context(values).run(self._run_in_schemas, function)
+
+    def _run_in_schemas(self, function: Callable[[], None]) -> None:
+        with in_schemas(self.schemas):
+            function()
+
+    def _connect(self) -> None:
         backend = self.task.get_backend()
         if not backend.supports_get_result:
             return
-        with in_schemas(self.schemas):
-            try:
-                backend.get_result(self.id)
-            except Exception as error:
-                if _is_outage(error):  # Any other error is an answer, if only that this is no valid id.
-                    raise BrokerUnreachable from error
+        try:
+            backend.get_result(self.id)
+        except Exception as error:
+            if _is_outage(error):  # Any other error is an answer, if only that this is no valid id.
+                raise BrokerUnreachable from error
 
-    def _send(self, producers: object) -> None:
-        self._connect(producers)
-        with in_schemas(self.schemas):
-            try:
-                self._enqueue()
-            except Exception as error:
-                raise MayBeSent from error
+    def _send(self) -> None:
+        self._connect()
+        try:
+            self._enqueue()
+        except Exception as error:
+            raise (BrokerUnreachable if redis.is_refusal_of_task(error) else MayBeSent) from error
 
     def _enqueue(self) -> None:
         args = cast("list[object]", tuple(self.args))  # Django passes a tuple, although its stubs ask for a list.
-        with _apart_from_key(), translation.override(self.language), timezone.override(self.time_zone):
+        with _apart_from_key():
             self.result = self.task.get_backend().enqueue(self.task, args, self.kwargs)
         note_effect()
 
@@ -186,8 +250,7 @@ class _Call:
                 deferred.send_now()
             else:
                 deferred.withdraw()
-                with in_schemas(self.schemas):
-                    self._enqueue()
+                self._run_as_called(self._enqueue)
 
 
 def _is_outage(error: BaseException | None) -> bool:

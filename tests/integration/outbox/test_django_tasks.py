@@ -1,13 +1,18 @@
 """A plain ``enqueue()`` of ``django.tasks`` waits for the COMMIT of a key."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from inspect import iscoroutinefunction
-from types import SimpleNamespace
+from math import inf
+from types import MappingProxyType, SimpleNamespace
+from uuid import uuid4
 
 import pytest
+from asgiref.local import Local
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.db import connection, connections, transaction
@@ -24,13 +29,17 @@ from django.utils.safestring import mark_safe
 from django_idempotency import IdempotencyMode, failpoints
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import send_at_once, stage
+from django_idempotency.outbox import send_at_once, sending_deferred, stage
+from django_idempotency.outbox.queues.base import TAKEN
 from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.storage import tenants
+from tests.support.timing.waiting import eventually
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
 runs = []
+steps = {}
+tenant, of_request = ContextVar("tenant", default=None), Local()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +116,18 @@ def note_locale():
     runs.append((translation.get_language(), timezone.get_current_timezone_name()))
 
 
+@task
+def note_tenant():
+    runs.append((tenant.get(), getattr(of_request, "tenant", None)))
+
+
+@task
+def take_step(name):
+    runs.append(f"{name} begins")
+    steps.get(name, lambda: None)()
+    runs.append(f"{name} ends")
+
+
 def undeclared(text):
     runs.append(text)
 
@@ -115,6 +136,7 @@ def undeclared(text):
 def shop(celery_shop, settings):
     settings.TASKS = TASKS
     runs.clear()
+    steps.clear()
     return celery_shop
 
 
@@ -162,13 +184,125 @@ def test_a_task_whose_select_fails_leaves_the_order_if_its_result_is_read(shop):
     assert Group.objects.count() == 1
 
 
-def test_an_immediate_task_has_the_language_and_the_time_zone_of_its_call(shop):
+@pytest.mark.parametrize("send", [post, leave_unsent], ids=["by the request", "by a sweep"])
+@pytest.mark.parametrize(
+    ("language", "zone", "name"),
+    [("de", "Asia/Tokyo", "Asia/Tokyo"), (None, timezone.get_fixed_timezone(-90), "-0130")],
+)
+def test_an_immediate_task_has_the_language_and_the_time_zone_of_its_call(shop, send, language, zone, name):
     def act():
-        with translation.override("de"), timezone.override("Asia/Tokyo"):
+        with translation.override(language), timezone.override(zone):
             note_locale.enqueue()
 
-    assert post(shop, act) == []
-    assert runs == [("de", "Asia/Tokyo")]
+    send(shop, act)
+    sweep()
+    assert runs == [(language, name)]
+
+
+@pytest.mark.parametrize("backend", ["default", "in a thread"])
+@pytest.mark.parametrize("when", ["after the commit", "at a read", "after a rollback"])
+def test_a_task_and_its_backend_have_the_context_variables_of_the_call(shop, settings, backend, when):
+    settings.TASKS = TASKS | {"in a thread": {"BACKEND": f"{__name__}.SchemaBackend"}}
+
+    def act():
+        of_request.tenant = "acme"
+        with tenant.set("acme"):
+            try:
+                raise LookupError  # noqa: TRY301
+            except LookupError:  # A rollback does not drop an alert.
+                result = note_tenant.using(backend=backend).enqueue()
+        del of_request.tenant
+        if when == "at a read":
+            assert result.id
+
+    post(shop, act, status=500 if when == "after a rollback" else 201)
+    assert runs == [("acme", "acme")]
+
+
+def sweep_elsewhere(seconds_later):
+    """Sweep as another process would, and return what it has counted."""
+
+    def run():
+        StagedTask.objects.update(due_at=F("due_at") - timedelta(seconds=seconds_later))
+        try:
+            return send_due("default")
+        finally:
+            connections.close_all()
+
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(run).result()
+
+
+class TestSlowImmediateTasks:
+    IN_ORDER = ("first begins", "first ends", "second begins", "second ends")
+
+    def start_both(self):
+        take_step.enqueue("first")
+        take_step.enqueue("second")
+
+    @pytest.mark.parametrize("slow", ["the first task", "an earlier hook"])
+    def test_a_sweep_leaves_them_to_their_request(self, shop, slow):
+        counted = []
+
+        def take_five_seconds():
+            counted.append(sweep_elsewhere(seconds_later=5))
+
+        def act():
+            if slow == "an earlier hook":
+                transaction.on_commit(take_five_seconds)
+            else:
+                steps["first"] = take_five_seconds
+            self.start_both()
+
+        post(shop, act)
+        assert (counted, *runs) == ([{}], *self.IN_ORDER)
+
+    @pytest.mark.thorough
+    def test_a_sweep_leaves_them_to_their_request_after_an_hour_too(self, shop):
+        counted = []
+
+        def take_an_hour():
+            StagedTask.objects.update(due_at=F("due_at") - timedelta(hours=1))
+            due = StagedTask.objects.filter(due_at__lte=timezone.now())
+            eventually(lambda: not due.exists(), "the rows are hidden again")
+            counted.append(sweep_elsewhere(seconds_later=0))
+
+        steps["first"] = take_an_hour
+        post(shop, self.start_both)
+        assert (counted, StagedTask.objects.count(), *runs) == ([{}], 0, *self.IN_ORDER)
+
+    def test_a_sweep_runs_an_asynchronous_one(self, shop):
+        leave_unsent(shop, lambda: async_receipt.enqueue("a"))
+        assert (sweep(), runs) == ({"tasks_sent": 1}, ["a"])
+
+    def test_a_request_that_has_ended_hides_nothing(self, shop):
+        from django_idempotency.outbox import hiding
+
+        leave_unsent(shop, self.start_both)
+        assert not hiding._hiders()
+
+    def test_one_that_hangs_in_a_sweep_holds_back_only_those_of_its_request(self, shop, monkeypatch):
+        has_begun, may_end = threading.Event(), threading.Event()
+        steps["first"] = lambda: (has_begun.set(), may_end.wait(30))
+        send_within = sending_deferred.send_within
+
+        def hurry(seconds, messages):
+            """Let the time for the first task be over at once. No other call runs out of time on a busy machine."""
+            is_first = not has_begun.is_set() and StagedTask.objects.filter(kind=TAKEN).exists()
+            errors = send_within(0 if is_first else 60, messages)
+            assert not is_first or has_begun.wait(30)
+            return errors
+
+        monkeypatch.setattr(sending_deferred, "send_within", hurry)
+        leave_unsent(shop, self.start_both)
+        leave_unsent(shop, partial(take_step.enqueue, "other"))
+        try:
+            assert sweep() == {"tasks_kept": 1, "tasks_sent": 1}
+            assert (sweep_elsewhere(seconds_later=0), runs) == ({}, ["first begins", "other begins", "other ends"])
+        finally:
+            may_end.set()
+        eventually(lambda: StagedTask.objects.count() == 1, "the first task is recorded as sent")
+        assert (sweep(), *runs[3:]) == ({"tasks_sent": 1}, *self.IN_ORDER[1:])
 
 
 @pytest.mark.parametrize("start", [look_around.enqueue, lambda: transaction.on_commit(look_around.enqueue)])
@@ -248,6 +382,10 @@ class TestResults:
         assert runs == []
 
 
+class Cents(int):
+    pass
+
+
 class TestStoring:
     def test_a_model_as_an_argument_is_refused_at_the_call(self, shop):
         def act():
@@ -257,15 +395,27 @@ class TestStoring:
         post(shop, act)
         assert runs == []
 
-    @pytest.mark.parametrize("value", [mark_safe("<p>"), {1: [2.5, None]}, "\0"])
+    @pytest.mark.parametrize("value", [mark_safe("<p>"), {1: [2.5, None]}, "\0", 2**70, "\ud800", Cents(5)], ids=ascii)
     def test_a_sweep_passes_the_arguments_of_the_call(self, shop, value):
         leave_unsent(shop, lambda: receipt.enqueue(value))
         assert (sweep(), runs) == ({"tasks_sent": 1}, [value])
 
-    @pytest.mark.parametrize(("timeout", "value"), [(5, 2**70), (5, "\ud800"), (object(), "a")], ids=range(3))
-    def test_a_call_that_cannot_be_stored_is_sent_after_the_commit(self, shop, timeout, value):
-        assert post(shop, lambda: replace(export, timeout=timeout).enqueue(value)) == []
-        assert runs == [(timeout, value)]
+    @pytest.mark.parametrize(
+        "start", [lambda declared, value: declared.enqueue(value), stage], ids=["enqueue", "stage"]
+    )
+    def test_a_sweep_passes_whatever_django_takes_as_an_argument(self, shop, start):
+        value = [b"a", range(2), MappingProxyType({"limit": inf})]
+        leave_unsent(shop, lambda: start(receipt, value))
+        assert (sweep(), runs) == ({"tasks_sent": 1}, [["a", [0, 1], {"limit": inf}]])
+
+    @pytest.mark.parametrize("value", [uuid4(), b"\xff"], ids=["UUID", "no text"])
+    def test_any_other_argument_goes_to_the_backend_at_once(self, shop, value):
+        assert post(shop, lambda: export.enqueue(value)) == [(5, value)]
+
+    def test_a_call_with_an_option_that_cannot_be_stored_is_sent_after_the_commit(self, shop):
+        timeout = object()
+        assert post(shop, lambda: replace(export, timeout=timeout).enqueue("a")) == []
+        assert runs == [(timeout, "a")]
 
     @pytest.mark.parametrize("start", [TaskWithTimeout.enqueue, stage], ids=["enqueue", "stage"])
     @pytest.mark.parametrize("timeout", [5, None, timedelta(minutes=1)])

@@ -158,7 +158,7 @@ def test_a_middleware_of_dramatiq_runs_in_the_context_of_the_view(shop, order):
 
 
 @pytest.mark.parametrize("why", ["full", "read-only"])
-@pytest.mark.parametrize("way", ON_REDIS)
+@pytest.mark.parametrize("way", [*ON_REDIS, "tasks-redis"])
 def test_a_sweep_sends_the_task_that_redis_has_refused(shop, way, why, order):
     shop.find_runs(way, order)  # This starts the worker.
     with shop.refusing(why):
@@ -166,6 +166,16 @@ def test_a_sweep_sends_the_task_that_redis_has_refused(shop, way, why, order):
         assert shop.call("sweep") == {"tasks_kept": 1}
     assert shop.call("sweep") == {"tasks_sent": 1}
     assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])
+
+
+@pytest.mark.parametrize("way", ["tasks-redis with failing receiver", "tasks-redis with failing command"])
+def test_an_error_of_redis_after_the_task_is_queued_does_not_send_it_again(shop, way, order):
+    try:
+        assert shop.post(way, order)["status"] == 201
+        shop.call("mend_tasks_redis")
+        assert (shop.call("sweep"), shop.find_runs("tasks-redis", order)) == ({}, ["row"])
+    finally:
+        shop.call("forget_rows")
 
 
 @pytest.mark.parametrize(
@@ -206,14 +216,14 @@ def leave_unsent(shop, way, order, **options):
         shop.call("end_outage")
 
 
-@pytest.mark.parametrize("way", ["huey", "q", "rq bare", "rq bare with own id", "dramatiq"])
+@pytest.mark.parametrize("way", ["huey", "q", "rq bare", "rq bare with own id", "dramatiq", "tasks-redis"])
 def test_a_message_that_the_latest_release_has_stored_is_sent(shop, way, order):
     leave_unsent(shop, way, order, released=True)
     assert shop.call("sweep") == {"tasks_sent": 1}
     assert shop.find_runs(way, order) == ["row"]
 
 
-@pytest.mark.parametrize("way", [*ON_REDIS, "django-huey", "rq refresh"])
+@pytest.mark.parametrize("way", [*ON_REDIS, "django-huey", "rq refresh", "tasks-redis"])
 def test_a_sweeper_of_the_latest_release_sends_a_new_message(shop, way, order):
     leave_unsent(shop, way, order)
     assert shop.call("sweep", released=True) == {"tasks_sent": 1}
@@ -222,7 +232,7 @@ def test_a_sweeper_of_the_latest_release_sends_a_new_message(shop, way, order):
 
 
 def test_a_sweeper_of_the_latest_release_keeps_a_task_of_django_that_it_cannot_read(shop, order):
-    leave_unsent(shop, "tasks-redis", order)
+    leave_unsent(shop, "tasks-redis with huge integer", order)
     assert shop.call("sweep", released=True) == {"tasks_kept": 1}
     assert shop.call("sweep") == {"tasks_sent": 1}
     assert (shop.find_runs("tasks-redis", order), shop.call("list_rows")) == (["row"], [])

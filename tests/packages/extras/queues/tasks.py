@@ -91,5 +91,5 @@ def django_ship(order):
 
 
 @task(backend="redis")
-def redis_ship(order):
+def redis_ship(order, weight=1):
     return ship(order)

@@ -11,10 +11,12 @@ import redis
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import transaction
+from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django_q import tasks as q
 from django_q.brokers.orm import ORM
 from django_q.conf import Conf
+from django_tasks_redis.utils import get_results_index_key
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.results import ResultMissing
 from huey import chord, group
@@ -31,6 +33,7 @@ from .tasks import dramatiq_echo, dramatiq_ship, echo, huey_echo, huey_ship, not
 SECONDS = 20
 MS = SECONDS * 1000
 SOON = timedelta(milliseconds=100)
+_INDEX_OF_RESULTS = get_results_index_key("django_tasks", "redis")
 
 rq = django_rq.get_queue()
 
@@ -169,6 +172,27 @@ REFUSED_BY_RQ = {
     "rq many with a bad ttl": lambda order: rq.enqueue_many(Queue.prepare_data(ship, [order], ttl=t) for t in (60, 0)),
 }
 
+
+def fail_in_redis(**_):
+    tasks.server.execute_command("NO-SUCH-COMMAND")
+
+
+def redis_with_failing_receiver(order):
+    task_enqueued.connect(fail_in_redis)
+    tasks.redis_ship.enqueue(order)
+
+
+def redis_with_failing_command(order):
+    """Redis still runs the other commands of a transaction, among them the one that queues the task."""
+    tasks.server.set(_INDEX_OF_RESULTS, "no set")
+    tasks.redis_ship.enqueue(order)
+
+
+def mend_tasks_redis():
+    task_enqueued.disconnect(fail_in_redis)
+    tasks.server.delete(_INDEX_OF_RESULTS)
+
+
 STARTS = {
     "tasks-redis": lambda order: tasks.redis_ship.enqueue(order) is not None,
     "tasks-redis async": lambda order: async_to_sync(tasks.redis_ship.aenqueue)(order) is not None,
@@ -288,6 +312,9 @@ WAITS = {
 }
 
 OTHERS = {
+    "tasks-redis with failing receiver": redis_with_failing_receiver,
+    "tasks-redis with failing command": redis_with_failing_command,
+    "tasks-redis with huge integer": lambda order: tasks.redis_ship.enqueue(order, 2**70) is not None,
     **{way: partial(rq_refused, start) for way, start in REFUSED_BY_RQ.items()},
     "q in default": partial(q_in_database, "default"),
     "q in other": partial(q_in_database, "other"),

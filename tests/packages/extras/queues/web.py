@@ -28,7 +28,7 @@ from django_idempotency.http import idempotent_view  # noqa: E402
 from django_idempotency.models import StagedTask  # noqa: E402
 from django_idempotency.operations import operation  # noqa: E402
 
-from .ways import OTHERS, STARTS, WAITS  # noqa: E402
+from .ways import OTHERS, STARTS, WAITS, mend_tasks_redis  # noqa: E402, F401 - a test calls it
 
 try:
     from django_idempotency.outbox.sending_staged import send_due
