@@ -13,7 +13,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from functools import partial
+from functools import cache, partial
 from typing import cast
 from uuid import uuid4
 
@@ -34,7 +34,7 @@ from ...core.contexts import contextmanager
 from ...core.values.documents import BeyondLimit
 from ...internals import redis
 from ...internals.asgiref import build_context, find_waiting_thread
-from ...storage.tenants import in_schemas, read_schemas
+from ...storage.tenants import call_in_schemas, read_schemas
 from ...transactions.autocommit import reads_fail_alone
 from .. import deferring
 from ..errors import BrokerUnreachable, MayBeSent
@@ -57,7 +57,7 @@ _LEFT_ALONE = {
     "huey.contrib.djhuey.tasks_backend.HueyBackend",
 }
 _IMMEDIATE = {"django.tasks.backends.immediate.ImmediateBackend", "django_tasks.backends.immediate.ImmediateBackend"}
-_MODELS_OF_BACKENDS = {
+_MODELS = {
     "django_tasks_db.backend.DatabaseBackend": "django_tasks_db.models.DBTaskResult",
     "django_vtasks.backends.db.DatabaseTaskBackend": "django_vtasks.db.models.QueuedTask",
     "steady_queue.backend.SteadyQueueBackend": "steady_queue.models.Job",
@@ -66,9 +66,9 @@ _MODELS_OF_BACKENDS = {
 
 def enqueue(original: Callable[..., AnyResult], task: AnyTask, /, *args: object, **kwargs: object) -> AnyResult:
     backend = task.get_backend()
-    if _name_classes(backend) & _LEFT_ALONE or _commits_with_key(backend):
+    if _name_classes(type(backend)) & _LEFT_ALONE or _commits_with_key(backend):
         return original(task, *args, **kwargs)
-    if (result := _try_to_defer(task, args, kwargs)) is None:
+    if (result := _try_to_defer(task, backend, args, kwargs)) is None:
         with _apart_from_key():
             result = original(task, *args, **kwargs)
         note_effect()
@@ -79,28 +79,27 @@ async def aenqueue(
     original: Callable[..., Awaitable[AnyResult]], task: AnyTask, /, *args: object, **kwargs: object
 ) -> AnyResult:
     backend = task.get_backend()
-    if _name_classes(backend) & _LEFT_ALONE:
+    if _name_classes(type(backend)) & _LEFT_ALONE:
         return await original(task, *args, **kwargs)
     if _commits_with_key(backend):  # The aenqueue() of dj-queue would write on another connection.
         return await sync_to_async(backend.enqueue)(task, args, kwargs)  # type: ignore[arg-type]
     # Only the thread of the request knows what has been written, and for which tenant.
-    if (result := await sync_to_async(_try_to_defer)(task, args, kwargs)) is None:
+    if (result := await sync_to_async(_try_to_defer)(task, backend, args, kwargs)) is None:
         with _apart_from_key():
             result = await original(task, *args, **kwargs)
         note_effect()
     return result
 
 
-def _name_classes(backend: BaseTaskBackend) -> set[str]:
-    return {f"{each.__module__}.{each.__qualname__}" for each in type(backend).__mro__}
+@cache
+def _name_classes(of_backend: type[object]) -> set[str]:
+    return {f"{each.__module__}.{each.__qualname__}" for each in of_backend.__mro__}
 
 
 def _commits_with_key(backend: BaseTaskBackend) -> bool:
     """Return whether the backend keeps its tasks in the database of the key. No interface of Django tells that."""
-    classes, claim = _name_classes(backend), find_current_claim()
-    aliases = [
-        router.db_for_write(import_string(_MODELS_OF_BACKENDS[each])) for each in classes & {*_MODELS_OF_BACKENDS}
-    ]
+    classes, claim = _name_classes(type(backend)), find_current_claim()
+    aliases = [router.db_for_write(import_string(_MODELS[each])) for each in classes if each in _MODELS]
     if "dj_queue.backend.DjQueueBackend" in classes:  # It asks no router.
         aliases.append(import_string("dj_queue.db.get_database_alias")(backend.alias))
     return claim is not None and claim.store.alias in aliases
@@ -118,22 +117,21 @@ def _apart_from_key() -> Iterator[None]:
         yield
 
 
-def _try_to_defer(task: AnyTask, args: tuple[object, ...], kwargs: dict[str, object]) -> AnyResult | None:
+def _try_to_defer(task: AnyTask, backend: BaseTaskBackend, args: object, kwargs: object) -> AnyResult | None:
     """Return None if the backend must be called at once."""
     if not deferring.must_defer():
         return None
-    task.get_backend().validate_task(task)
-    try:
-        plain_args, plain_kwargs = normalize_json([args, kwargs])  # A copy, because the view may change them later.
+    backend.validate_task(task)
+    try:  # This also copies what the view may change later.
+        plain_args, plain_kwargs = cast("tuple[list[object], dict[str, object]]", normalize_json([args, kwargs]))
     except TypeError, ValueError:
         return None  # Most backends refuse such arguments, but some take a UUID or a model.
-    call = _Call(task, plain_args, plain_kwargs, read_schemas(), copy_context())
-    message = call.build_message()
-    options = {"read": lambda: message, "task_ids": frozenset({call.id}), "is_immediate": message.broker is None}
+    call = _Call(task, backend, plain_args, plain_kwargs, read_schemas(), copy_context())
+    deferred = partial(DeferredCall, read=call.build_message, task_ids=frozenset({call.id}))
     try:
-        deferring.defer(DeferredCall(task.module_path, call.pack(), **options))
+        deferring.defer(deferred(task.module_path, call.pack(), is_immediate=call.is_immediate))
     except BeyondLimit:
-        deferring.defer(DeferredCall(task.module_path, b"", **options))
+        deferring.defer(deferred(task.module_path, b"", is_immediate=call.is_immediate))
     # In a hook of on_commit, it is sent by now.
     return call.result or cast("AnyResult", SimpleLazyObject(call.read_result))
 
@@ -153,7 +151,7 @@ def read(
     context = copy_context()
     if "locale" in options:  # Rows of 4.0.0 have none.
         context.run(_activate_locale, *cast("list[str]", options["locale"]))
-    return _Call(task, args, kwargs, schemas, context).build_message()
+    return _Call(task, task.get_backend(), args, kwargs, schemas, context).build_message()
 
 
 def _pack_locale() -> tuple[str | None, str | int]:
@@ -174,6 +172,7 @@ def _activate_locale(language: str | None, zone: str | int) -> None:
 @dataclass(repr=False)  # A report of an error would show the arguments.
 class _Call:
     task: AnyTask
+    backend: BaseTaskBackend
     args: list[object]
     kwargs: dict[str, object]
     schemas: dict[str, str]
@@ -196,27 +195,27 @@ class _Call:
         except EncodeError, ImportError, OverflowError, RecursionError, TypeError, ValueError:
             return b""
 
+    @property
+    def is_immediate(self) -> bool:
+        return bool(_name_classes(type(self.backend)) & _IMMEDIATE)
+
     def build_message(self) -> DeferredMessage:
-        broker = None if _name_classes(self.task.get_backend()) & _IMMEDIATE else self.task.backend
         connect, send = partial(self._run_as_called, self._connect), partial(self._run_as_called, self._send)
-        return DeferredMessage(connect, send, broker, task_id="")
+        return DeferredMessage(connect, send, None if self.is_immediate else self.task.backend, task_id="")
 
     def _run_as_called(self, function: Callable[[], None], _producers: object = None) -> None:
         """Restore the context of the call. Only our own variables must tell the present state, such as the COMMIT."""
         values = {variable: value for variable, value in self.context.items() if not variable.name.startswith(_OWN)}
         values |= {variable: value for variable, value in copy_context().items() if variable.name.startswith(_OWN)}
-        build_context(values).run(self._run_in_schemas, function)
-
-    def _run_in_schemas(self, function: Callable[[], None]) -> None:
-        with in_schemas(self.schemas):
-            function()
+        if self.schemas:
+            function = partial(call_in_schemas, json.dumps(self.schemas).encode(), function)
+        build_context(values).run(function)
 
     def _connect(self) -> None:
-        backend = self.task.get_backend()
-        if not backend.supports_get_result:
+        if not self.backend.supports_get_result:
             return
         try:
-            backend.get_result(self.id)
+            self.backend.get_result(self.id)
         except Exception as error:
             if _is_outage(error):  # Any other error is an answer, if only that this is no valid id.
                 raise BrokerUnreachable from error
@@ -231,7 +230,7 @@ class _Call:
     def _enqueue(self) -> None:
         args = cast("list[object]", tuple(self.args))  # Django passes a tuple, although its stubs ask for a list.
         with _apart_from_key():
-            self.result = self.task.get_backend().enqueue(self.task, args, self.kwargs)
+            self.result = self.backend.enqueue(self.task, args, self.kwargs)
         note_effect()
 
     def read_result(self) -> AnyResult:
