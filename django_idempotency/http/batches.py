@@ -7,6 +7,7 @@ is covered only if the batch's key keeps the promise of the item's own mode.
 import sys
 
 from django.db import connections
+from django.http import HttpRequest
 
 from ..claims.base import Claim, find_current_claim
 from ..claims.claim_or_replay import database_for
@@ -14,7 +15,9 @@ from ..claims.queue_calls import sender_of_task
 from ..core.policy import ResolvedPolicy
 from ..core.scope import is_of_function
 from ..core.states import IdempotencyMode
+from ..keys import from_form
 from ..transactions.on_commit import is_in_hook
+from .requests import read_key
 
 _ROLL_BACK = (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED)
 
@@ -36,10 +39,13 @@ def is_covered(mode: IdempotencyMode) -> bool:
     return is_same_thread and not is_in_hook.get() and not _is_in_eager_task(claim)
 
 
-def is_covered_by_same_key(key: str, policy: ResolvedPolicy) -> bool:
+def is_covered_by_same_key(request: HttpRequest, key: str, policy: ResolvedPolicy) -> bool:
     """Return whether a request has the key of the view that makes it, and needs no claim of its own."""
     claim = find_current_claim()
     if claim is None or claim.row.key != key or not is_covered(policy.mode):
+        return False
+    # A key from the content, such as the number of an invoice, also guards against requests to other endpoints.
+    if policy.key not in (None, from_form) or read_key(request, policy.key) != key:
         return False
     # A rollback of the batch would not undo what the item has written to another database, so it needs its record.
     return not claim.wraps_handler or database_for(policy, claim.row.scope) == claim.store.alias

@@ -68,7 +68,7 @@ def by_exception_handler(handler, policy, answer):
 @pytest.mark.usefixtures("committed")
 class TestRequests:
     @pytest.mark.parametrize("catcher", [by_decorator, by_exception_handler])
-    def test_the_count_of_wrong_pins_stays_and_only_a_redirect_cannot_be_corrected(self, site, case, catcher):
+    def test_the_count_of_wrong_pins_stays_and_only_a_4xx_can_be_corrected(self, site, case, catcher):
         for mode in MODES:
             for name, answer in ANSWERS.items():
                 with case(f"{name} in {mode.name}"):
@@ -77,7 +77,7 @@ class TestRequests:
                     assert_replays(site.send(), first)
                     assert rows() == 1
                     corrected = site.send(body={"amount": 2})
-                    assert (corrected.status_code, rows()) == ((422, 1) if name == "redirect" else (201, 2))
+                    assert (corrected.status_code, rows()) == ((201, 2) if name == "400" else (422, 1))
 
     @pytest.mark.parametrize("catcher", [by_decorator, by_exception_handler])
     def test_without_a_write_a_200_is_replayed_only_in_at_most_once_mode(self, site, case, catcher):
@@ -121,6 +121,36 @@ class TestRequests:
         assert (site.send().status_code, rows(), records()) == (500, 0, 0)
         logged = [each.exc_info[0] for each in caplog.records if each.name == "django_idempotency" and each.exc_info]
         assert logged == [WrongPin]
+
+    @pytest.mark.parametrize("rolls_back_first", [False, True])
+    def test_the_clean_up_of_a_decorator_stays_or_is_logged(self, site, mode, caplog, rolls_back_first):
+        view = function(count_and_raise(WrongPin()), {"mode": mode, "rollback_on_exception": rolls_back_first})
+
+        def cleaning_up(request):
+            try:
+                return view(request)
+            finally:
+                effect("clean-up")
+
+        site.add(cleaning_up)
+        assert (site.send().status_code, rows()) == (500, rolls_back_first)
+        assert ("the clean-up of a decorator" in caplog.text) is not rolls_back_first
+
+    @pytest.mark.parametrize("chosen", MODES)
+    def test_the_catcher_may_show_the_form_again(self, site, chosen):
+        view = function(Handling(count_and_raise(WrongPin()), lambda call: JsonResponse({})), {"mode": chosen})
+
+        def showing_again(request):
+            try:
+                return view(request)
+            except WrongPin:
+                request.method = "GET"
+                return view(request)
+
+        site.add(showing_again)
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (first.status_code, rows()) == (200, 1)
 
 
 def test_the_chain_of_an_exception_decides(subtests):

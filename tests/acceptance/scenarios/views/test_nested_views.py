@@ -17,6 +17,7 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_body
 from tests.acceptance.scenarios.phased_helpers import returning, three_lines
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, records, rows
 from tests.acceptance.scenarios.table import answers
@@ -51,6 +52,15 @@ class TestViewsThatCallViews:
         inner = function(handler, {}, "inner")
         site.add(viewset(lambda call: Reply(500, inner(call.django_request).status_code), {"mode": PHASED}))
         assert ([site.send().json() for _ in range(2)], handler.entered, rows()) == ([201, 201], 1, 1)
+
+    def test_an_inner_view_keeps_a_key_from_the_content_for_its_other_callers(self, site):
+        policy = {"mode": AT_MOST_ONCE, "key": from_body("invoice")}
+        inner = viewset(answers(), policy, "Pay")
+        site.add(inner, "pay")
+        site.add(viewset(lambda call: inner(call.django_request), policy))
+        for url in ("/things/", "/pay/"):
+            site.send(None, {"invoice": "7"}, to=url)
+        assert rows() == 1
 
     def test_an_inner_request_on_another_database_keeps_its_key(self, site, mode, other):
         handler = Handling(lambda call: Reply(201, {}))
