@@ -160,6 +160,9 @@ class Claim:
     corrected: Record | None = None
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
 
+    form_pages: tuple[tuple[str, list[bool]], ...] = ()
+    """The text of each page with validated forms that the view has rendered, and whether each of them has errors."""
+
     _renewal: renewal.Renewal | None = None
 
     def __init__(
@@ -538,12 +541,12 @@ def find_outermost_claim() -> Claim | None:
     return claim
 
 
-def note_effect() -> None:
+def note_effect(*, is_mail: bool = False) -> None:
     """Call this after sending a task. A refusal that follows must be recorded, or its retry would send it again."""
     claim = find_current_claim()
     while claim is not None:
         if claim.writes is not None:
-            claim.writes.note_effect()
+            claim.writes.note_effect(is_mail=is_mail)
         claim = claim.outer
 
 

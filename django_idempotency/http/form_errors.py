@@ -1,18 +1,62 @@
-"""Find the errors of the forms on a page, because its status does not show them."""
+"""Find the errors of the forms on a page, because its status does not show them.
+
+They are found in the context of its template before the rendering, which validates even forms that the view ignores.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache, wraps
 from typing import Any
 
 from django.forms import BaseForm, BaseFormSet
 from django.forms.formsets import DELETION_FIELD_NAME
 from django.forms.utils import ErrorList
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
+from django.template import loader
 
+from ..claims.base import Claim, find_current_claim
 from ..internals.django.responses import has_been_validated
 
 
-def find_form_errors(request: HttpRequest, context: object) -> Iterator[bool]:
-    """Yield for each form on a page whether it has errors, if the view has read it from the body and validated it."""
+def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> list[bool]:
+    """Return for each form that a page shows again whether it has errors. Call this before rendering the response."""
+    if not isinstance(response, HttpResponse) or response.status_code not in (200, 422):
+        return []
+    renderer = getattr(response, "accepted_renderer", None)
+    # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
+    is_drf_page = getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context")
+    context = getattr(response, "data" if is_drf_page else "context_data", None)
+    if context is not None or not getattr(response, "is_rendered", True):
+        return [*_search_context(request, context)]
+    for text, have_errors in claim.form_pages:
+        if text.encode(response.charset, "replace") == response.content:  # Another text may be that of a mail.
+            return have_errors
+    return []
+
+
+@cache  # ready() can run twice.
+def watch_rendering() -> None:
+    """Search the context that ``render()`` passes to ``render_to_string()``, because its response does not keep it."""
+    original = loader.render_to_string
+
+    @wraps(original)
+    def render_to_string(
+        template_name: str | list[str],
+        context: Mapping[str, object] | None = None,
+        request: HttpRequest | None = None,
+        using: str | None = None,
+    ) -> str:
+        claim = find_current_claim()
+        have_errors = [*_search_context(request, context)] if claim and request is not None else []
+        text = original(template_name, context, request, using)
+        if claim and have_errors:
+            claim.form_pages += ((text, have_errors),)
+        return text
+
+    setattr(loader, "render_to_string", render_to_string)  # noqa: B010
+
+
+def _search_context(request: HttpRequest, context: object) -> Iterator[bool]:
+    """Yield for each form whether it has errors, if the view has read it from the body and validated it."""
     for value in _members(context):
         for form in (value, *_members(value)):  # A view can pass its forms in a list or a dictionary.
             if _is_a(ErrorList, form):

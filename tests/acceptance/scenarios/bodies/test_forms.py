@@ -8,9 +8,9 @@ import pytest
 from django import forms
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connection, transaction
-from django.http import HttpResponseRedirect
-from django.shortcuts import redirect
-from django.template import engines
+from django.http import HttpResponse, HttpResponseRedirect
+from django.shortcuts import redirect, render
+from django.template import engines, loader
 from django.template.response import TemplateResponse
 from django.utils.functional import SimpleLazyObject
 from rest_framework import serializers
@@ -366,6 +366,37 @@ def test_a_form_that_the_view_has_not_validated_does_not_undo_what_another_one_s
     first = site.send(body=b"note=hello", content_type=FORM)
     assert (first.status_code, rows()) == (200, 1)
     assert_replays(site.send(body=b"note=hello", content_type=FORM), first)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("shown", "recorded"), [("errors", 0), ("an ignored form", 1), ("errors in a mail", 1)])
+def test_only_the_validated_forms_of_the_page_that_render_returns_count(site, templates, shown, recorded):
+    templates["order.html"] = "{{ form.errors }}"
+
+    def order(request):
+        form = Order(request.POST)
+        if shown != "an ignored form":
+            form.is_valid()
+        if shown == "errors in a mail":
+            loader.render_to_string("order.html", {"form": form}, request)
+            return HttpResponse("Somebody will call you.")
+        return render(request, "order.html", {"form": form})
+
+    site.add(idempotent_view(endpoint="order")(order))
+    assert (site.send(body=b"amount=ten", content_type=FORM).status_code, records()) == (200, recorded)
+
+
+@pytest.mark.wide
+def test_an_async_view_can_show_errors_by_render(site, templates):
+    templates["order.html"] = "{{ form.errors }}"
+
+    async def order(request):
+        form = Order(request.POST)
+        form.is_valid()
+        return render(request, "order.html", {"form": form})
+
+    site.add(idempotent_view(endpoint="order")(order))
+    assert (site.send(body=b"amount=ten", content_type=FORM).status_code, records()) == (200, 0)
 
 
 def test_a_page_may_have_an_object_that_its_template_does_not_need(site):
