@@ -541,7 +541,7 @@ class PhasedClaim(Claim):
                 "redirect, release its status in the policy: "
                 f"outcomes=OutcomeRules(by_status={{{result.status}: Decision.RELEASE}}). No path that writes outside "
                 "an operation may return that status, so prefer 303 for such a redirect. To show a form with its "
-                "errors, return a TemplateResponse. If the view never calls an operation, or only one under @once, "
+                "errors, pass it to render(). If the view never calls an operation, or only one under @once, "
                 "choose another mode or remove its protection."
             )
         return self.sealed
