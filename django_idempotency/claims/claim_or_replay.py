@@ -13,8 +13,7 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
-from math import ceil
-from time import sleep
+from time import monotonic, sleep
 from typing import NamedTuple
 from uuid import UUID, uuid4
 
@@ -52,7 +51,7 @@ from ..storage.standbys import primaries, require_replicated
 from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections, replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
-from ..transactions.state import is_used
+from ..transactions.state import is_blocking, is_used
 from . import corrections
 from .atomic import AtomicClaim
 from .base import Claim, Reporter, find_current_claim
@@ -89,7 +88,7 @@ def claim_key(
 ) -> Replay | Claim:
     """Claim the key of ``request``, so that its handler may run, or return the recorded response.
 
-    :param wait: the seconds to wait for a running request with the same key, if its claim is committed.
+    :param wait: the seconds to wait for a running request with the same key.
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
     alias = database_for(policy, request.scope)
@@ -244,9 +243,10 @@ def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
 
 def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Replay | None:
     """Return the recorded response, or None if this request owns the key now and its handler may run."""
-    answer = _claim_when_free(attempt, request, wait)
+    deadline = monotonic() + wait
+    answer = _claim_when_free(attempt, request, deadline)
     while answer.record is not None and _is_correction(answer.record, attempt, request):
-        answer = _claim_beside(answer.record, attempt, request, wait)
+        answer = _claim_beside(answer.record, attempt, request, deadline)
     primaries[attempt.connection] = answer.primary
     if answer.verdict is Verdict.CLAIMED:
         _accept_claim(attempt, request)
@@ -281,13 +281,13 @@ def _may_be_same_request(refused: Record, attempt: Claim, request: KeyedRequest)
     return True
 
 
-def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
+def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, deadline: float) -> ClaimAnswer:
     """Claim a second id for a correction, because the refusal keeps the key's own id until it is replaced."""
     row = attempt.row
     attempt.transactions.roll_back_keeping_connections()
     attempt.transactions.open()
     attempt.row, attempt.corrected = corrections.place_beside(row), refusal
-    answer = _claim_when_free(attempt, request, wait)
+    answer = _claim_when_free(attempt, request, deadline)
     if answer.verdict is not Verdict.CLAIMED:
         return answer
     present = attempt.store.find(refusal.id)
@@ -297,7 +297,7 @@ def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: 
     attempt.release()
     attempt.transactions.open()
     attempt.row, attempt.corrected = row, None
-    return _claim_when_free(attempt, request, wait)
+    return _claim_when_free(attempt, request, deadline)
 
 
 def _choose_refusal(verdict: Verdict) -> IdempotencyError:
@@ -332,23 +332,35 @@ def _take_over(record: Record, attempt: Claim, request: KeyedRequest) -> None:
     attempt.prepare_handler(arrival)
 
 
-def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
-    """Try to claim until no other request runs under the key, or for about ``wait`` seconds.
+def _claim_when_free(attempt: Claim, request: KeyedRequest, deadline: float) -> ClaimAnswer:
+    """Try to claim until no other request runs under the key, or until ``deadline``, a value of ``monotonic()``.
 
-    A committed claim holds no lock to wait for, so this polls. No transaction is open during the pauses.
+    A try waits up to ``max_wait`` for the lock of a claim that is not committed. A committed claim holds no lock.
     """
     answer = attempt.try_claim()
     if answer.record is not None and _delete_if_expired(answer.record, attempt):
         answer = attempt.try_claim()
-    for _ in range(ceil(wait / _POLL_INTERVAL)):
-        if answer.record is None or not _is_running(answer.record):
-            break
+    while (answer.verdict is Verdict.WAITED or _is_running(answer.record)) and monotonic() < deadline:
         # The request of a form may end provisionally, as when a click on "Order" has made a field lose the focus.
-        if answer.record.mode is not IdempotencyMode.LEASED or attempt.policy.key is not from_form:
+        if answer.record and (answer.record.mode is not IdempotencyMode.LEASED or attempt.policy.key is not from_form):
             _check_running(answer.record, attempt, request)
-        sleep(_POLL_INTERVAL)
+        _pause(attempt)
         answer = attempt.try_claim()
     return answer
+
+
+def _pause(attempt: Claim) -> None:
+    """Undo a try, and wait before the next. With ATOMIC_REQUESTS, the work from before the claim keeps its locks.
+
+    :raises InProgress: a deadlock has rolled that work back, or another request waits for those locks. If that is the
+        first request, the database could end the deadlock by cancelling it.
+    """
+    used = [block.connection for block in attempt.transactions.blocks.values() if block.pre_claim_savepoint]
+    attempt.transactions.roll_back_keeping_connections()
+    sleep(_POLL_INTERVAL)
+    if any(not connection.in_atomic_block or is_blocking(connection) for connection in used):
+        raise InProgress
+    attempt.transactions.open()
 
 
 def _delete_if_expired(record: Record, attempt: Claim) -> bool:
@@ -361,8 +373,8 @@ def _delete_if_expired(record: Record, attempt: Claim) -> bool:
     return True
 
 
-def _is_running(record: Record) -> bool:
-    if record.response is not None or record.held_reason:
+def _is_running(record: Record | None) -> bool:
+    if record is None or record.response is not None or record.held_reason:
         return False
     return record.lease_left is not None and record.lease_left > 0
 

@@ -1,6 +1,7 @@
 """Shops that several modules use. Each imports its code late, since a run may lack the packages of the others."""
 
 import time
+from itertools import count
 
 import pytest
 
@@ -12,8 +13,8 @@ def project(shop, settings, monkeypatch):
     from tests.packages.extras.paying.project import Project
     from tests.support.payments.bank import Bank
 
-    # A second click on a form waits for five seconds, also for a worker that is dead.
-    monkeypatch.setattr(claim_or_replay, "_POLL_INTERVAL", 1)
+    # A second click on a form waits for 20 seconds, also for a worker that is dead. Here, that takes four pauses.
+    monkeypatch.setattr(claim_or_replay, "monotonic", count(step=4).__next__)
     monkeypatch.setattr(claim_or_replay, "sleep", lambda seconds: time.sleep(0.03))
     with Bank() as processor:
         yield Project(settings, monkeypatch, processor, shop.stripe)

@@ -1,14 +1,15 @@
-"""A second click on a form, while the first request runs under a committed claim."""
+"""A second click on a form, while the first request runs."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import timedelta
 from threading import Event
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from unittest.mock import patch
 from uuid import uuid4
 
 import pytest
+from django.contrib.auth.models import Group
 from django.db import connection, connections
 from django.http import HttpResponse
 from django.test import Client
@@ -18,8 +19,33 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.claims import claim_or_replay
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
+from django_idempotency.operations import operation
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import until_waiting
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
+
+
+@operation("double_click.finish")
+def finish_operation(op):
+    return op.finish(lambda: None, status=302)
+
+
+@pytest.fixture
+def clock(settings, monkeypatch):
+    """Each pause of a duplicate takes a second on this clock. Its turns in the database are short."""
+    settings.IDEMPOTENCY = {"MAX_WAIT": timedelta(seconds=0.01)}
+    clock = SimpleNamespace(seconds=0, alarms={})
+
+    def sleep(seconds):
+        clock.seconds += seconds
+        clock.alarms.get(clock.seconds, lambda: None)()
+
+    monkeypatch.setattr(claim_or_replay, "_POLL_INTERVAL", 1)
+    monkeypatch.setattr(claim_or_replay, "sleep", sleep)
+    monkeypatch.setattr(claim_or_replay, "monotonic", lambda: clock.seconds)
+    return clock
 
 
 def click(**fields):
@@ -36,19 +62,21 @@ def first_click(committed, settings, monkeypatch, request):
     is_running, may_finish = Event(), Event()
 
     @contextmanager
-    def run(status=302, key=from_form, **policy):
+    def run(status=302, key=from_form, mode=IdempotencyMode.LEASED, **policy):
         policy["endpoint"] = uuid4().hex
 
-        @idempotent_view(key=key, mode=IdempotencyMode.LEASED, scope=lambda request: "ann", **policy)
+        @idempotent_view(key=key, mode=mode, scope=lambda request: "ann", **policy)
         def view(request):
             if is_running.is_set():
                 return HttpResponse("second")
             is_running.set()
             assert may_finish.wait(30)
+            if mode is IdempotencyMode.PHASED:
+                finish_operation()
             return HttpResponse("first", status=status)
 
         def finish(seconds=None):
-            assert not connection.in_atomic_block
+            assert mode is IdempotencyMode.ATOMIC or not connection.in_atomic_block
             may_finish.set()
             first.result()
 
@@ -63,27 +91,76 @@ def first_click(committed, settings, monkeypatch, request):
     return run
 
 
-@pytest.mark.parametrize(("status", "content"), [(302, b"first"), (400, b"second")])
-def test_a_second_click_gets_the_first_response_or_runs_if_that_releases_the_key(first_click, status, content):
-    with first_click(status) as finish, patch.object(claim_or_replay, "sleep", finish):
-        assert click().content == content
+@pytest.mark.parametrize("mode", IdempotencyMode)
+def test_a_second_click_gets_the_result_of_a_slow_view(first_click, clock, mode):
+    with first_click(mode=mode) as finish:
+        clock.alarms[19] = finish
+        second = click()
+    assert (second.status_code, "Idempotent-Replayed" in second) == (302, True)
 
 
+@pytest.mark.parametrize("mode", TRANSACTIONAL)
+def test_a_second_click_runs_if_the_first_releases_the_key(first_click, clock, mode):
+    with first_click(400, mode=mode) as finish:
+        clock.alarms[2] = finish
+        assert click().content == b"second"
+
+
+@pytest.mark.parametrize("mode", TRANSACTIONAL)
 @pytest.mark.parametrize(
     ("policy", "seconds"),
     [
-        ({}, 5),
-        ({"max_wait": timedelta(seconds=1)}, 1),
+        ({}, 20),
+        ({"max_wait": timedelta(seconds=0.01)}, 1),
+        ({"duplicates_wait": False}, 0),
         ({"key": from_body("_idempotency_key")}, 0),
-        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 5),
+        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 20),
     ],
-    ids=["by default", "with max_wait", "no form", "no form, with duplicates_wait"],
+    ids=["by default", "with max_wait", "without duplicates_wait", "no form", "no form, with duplicates_wait"],
 )
-def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, policy, seconds):
-    pauses = []
-    with first_click(**policy), patch.object(claim_or_replay, "sleep", pauses.append):
-        assert click().status_code == 409
-    assert sum(pauses) == pytest.approx(seconds)
+def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, clock, mode, policy, seconds):
+    with first_click(mode=mode, **policy):
+        assert (click().status_code, clock.seconds) == (409, seconds)
+
+
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL is asked who waits")
+@pytest.mark.parametrize("is_needed", [False, True], ids=["its own", "needed by the first"])
+def test_a_second_click_waits_with_its_locks_unless_the_first_needs_them(
+    committed, site, clock, in_atomic_requests, is_needed
+):
+    """With ATOMIC_REQUESTS, it keeps the locks that it has taken before its claim."""
+    is_running, may_go_on = Event(), Event()
+    locked = Group.objects.filter(pk=Group.objects.create(name="locked").pk)
+
+    @idempotent_view(key=from_form, scope=lambda request: "ann", endpoint="order")
+    def order(request):
+        is_running.set()
+        assert may_go_on.wait(30)
+        if is_needed:
+            locked.update(name="by the first")
+        return HttpResponse(status=302)
+
+    def write_before_second_claim(request):
+        if is_running.is_set():
+            locked.update(name="by the second")
+        return order(request)
+
+    def let_first_go_on():
+        may_go_on.set()
+        if is_needed:
+            crowd.start(until_waiting, containing="auth_group").result()
+        else:
+            first.result()
+
+    in_atomic_requests()
+    site.urlpatterns.append(path("", write_before_second_claim))
+    clock.alarms[2] = let_first_go_on
+    with Crowd(2) as crowd:
+        first = crowd.start(click)
+        assert is_running.wait(30)
+        second = click()
+    assert (first.result().status_code, second.status_code, clock.seconds) == (302, 409 if is_needed else 302, 2)
+    assert locked.get().name == ("by the first" if is_needed else "by the second")
 
 
 @pytest.mark.parametrize(("first", "second"), [(302, 422), (200, 200)])
