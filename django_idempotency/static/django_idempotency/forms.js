@@ -36,6 +36,18 @@
     });
   }
 
+  // The fields that a script has fetched later, as for a dialog. They are new, so they take no key from the history.
+  const late = new WeakSet();
+
+  function keepLateKey({ target }) {
+    const form = target instanceof HTMLFormElement ? target : target.closest?.("button, input")?.form;
+    const field = form && findFields().find((each) => each.form === form);
+    if (field && document.readyState !== "loading" && !original.has(field) && !late.has(field)) {
+      late.add(field);
+      keepKey(field, []);
+    }
+  }
+
   // A page that stays may put a fresh form in the place of one that was sent. A spinner or another form does not count.
   // Returns a function that begins to watch for that. Hundreds of forms that all watch would freeze the page.
   function forgetIfReplaced(field) {
@@ -131,6 +143,15 @@
     };
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
+    // If a button has its own hx-post, htmx sends the form at the click, and there is no submit event.
+    const updateKeyForHtmx = ({ target }) => {
+      const button = target.closest?.("button, input[type=submit], input[type=button]");
+      if (button?.form === form && findHtmxAddress(button)) {
+        // Another kind of button may only check a field between two clicks on "Order", which must keep their key.
+        updateKey({ submitter: button.type === "submit" ? button : null });
+      }
+    };
+    document.addEventListener("click", updateKeyForHtmx, { capture: true });
     // After form.submit(), the form gets only this event.
     form.addEventListener("formdata", () => mayBeSending() && rememberKey());
     // A page that stays puts a new key into the field after each success.
@@ -186,7 +207,12 @@
 
   function describeButton(button) {
     const choice = button.name && !SAVES.includes(button.name) ? [button.name, button.value] : [];
-    return JSON.stringify([...choice, button.getAttribute("formaction")]);
+    return JSON.stringify([...choice, findHtmxAddress(button)?.value ?? button.getAttribute("formaction")]);
+  }
+
+  // Returns the attribute, because its value is empty if the address is that of the page.
+  function findHtmxAddress(button) {
+    return [...button.attributes].find(({ name }) => /^(data-)?hx-(post|put|patch)$/.test(name));
   }
 
   // A captcha changes these by itself. The server does not compare them either.
@@ -224,6 +250,12 @@
   const [visit] = performance.getEntriesByType("navigation");
   if (isFirstRun && visit?.type !== "back_forward" && readSent()) {
     writeSent({});
+  }
+
+  // These events reach the window first, so the listeners that keepKey() then adds still get them.
+  if (isFirstRun) {
+    addEventListener("click", keepLateKey, { capture: true });
+    addEventListener("submit", keepLateKey, { capture: true });
   }
 
   if (document.readyState === "loading") {

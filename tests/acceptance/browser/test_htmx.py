@@ -58,9 +58,8 @@ def list_orders():
     return sorted(group.name.split()[0] for group in Group.objects.all())
 
 
-@pytest.mark.parametrize("script", ["", "forms_js"])
-def test_a_customer_corrects_the_errors_beside_the_form(browser, script):
-    browser.open(f"/order/?{script}")
+def test_a_customer_corrects_the_errors_beside_the_form(browser):
+    browser.open("/order/")
     fill_in(browser, "tea!")
     order(browser, "tea! is wrong")
     fill_in(browser, Keys.BACKSPACE)
@@ -68,7 +67,7 @@ def test_a_customer_corrects_the_errors_beside_the_form(browser, script):
     assert list_orders() == ["tea"]
 
 
-@pytest.mark.parametrize("script", ["", "forms_js", "forms_js&precognition"])
+@pytest.mark.parametrize("script", ["", "precognition"])
 def test_a_customer_orders_after_a_field_was_validated(browser, script):
     browser.open(f"/order/?validates&{script}")
     for key, result in (("t", "t is valid"), ("!", "t! is wrong"), (Keys.BACKSPACE, "t is valid")):
@@ -78,11 +77,22 @@ def test_a_customer_orders_after_a_field_was_validated(browser, script):
     assert list_orders() == ["t"]
 
 
-def test_a_double_click_orders_once_and_a_changed_form_orders_again(browser):
-    browser.open("/order/?forms_js")
+@pytest.mark.parametrize("page", ["", "dialog", "button=submit", "button=button&dialog"])
+def test_a_double_click_orders_once_and_a_changed_form_orders_again(browser, page):
+    browser.open(f"/order/?{page}")
+    eventually(lambda: browser.ask("return document.forms[0] && (!window.dialog || window.isSettled)"), "the form")
     for keys, name in (("tea", "tea"), ("pot", "teapot")):
         fill_in(browser, keys)
         ActionChains(browser.driver).double_click(browser.one("button")).perform()
         wait_for(browser, f"{name} is ordered")
         order(browser, f"{name} is ordered")  # The server may be quicker than the second click.
     assert list_orders() == ["tea", "teapot"]
+
+
+def test_a_button_that_only_checks_the_form_leaves_it_its_key(browser):
+    browser.open("/order/?button=submit&checks")
+    fill_in(browser, "tea")
+    order(browser, "tea is ordered")
+    key = browser.one("[name=_idempotency_key]").get_attribute("value")
+    browser.one("#check").click()
+    assert browser.one("[name=_idempotency_key]").get_attribute("value") == key

@@ -18,6 +18,13 @@ from . import form_urls
 
 HEAD = """<!doctype html><title>An order</title><script src="/htmx/htmx.js"></script>"""
 FORMS_JS = """<script src="/static/django_idempotency/forms.js"></script>"""
+SENDING = ' hx-post="{{ request.path }}" hx-target="#result"'
+DIALOG = """<div id="dialog" hx-get="{{ request.get_full_path }}" hx-trigger="load"></div>
+<script>
+for (const name of ["htmx:afterSettle", "htmx:after:settle"]) { // in htmx 2 and 4
+  document.addEventListener(name, () => (window.isSettled = true));
+}
+</script>"""
 
 
 class OrderForm(forms.Form):
@@ -39,7 +46,13 @@ def show_form(request):
       result.textContent = await (await fetch(location.pathname, { method: "POST", body, headers })).text();
     }
     </script>"""
-    page = HEAD + script + FORMS_JS * ("forms_js" in request.GET) + find_recipe("forms.md", "hx-post", language="html")
+    page = find_recipe("forms.md", "hx-post", language="html")
+    if kind := request.GET.get("button"):  # Only the button has the attributes of htmx.
+        page = page.replace(SENDING, "").replace("<button", f'<button type="{kind}"{SENDING}')
+    if "checks" in request.GET:
+        page = page.replace("</form>", '<button type="button" id="check" hx-post="/favicon.ico">Check</button></form>')
+    if "HX-Request" not in request.headers:
+        page = HEAD + script + FORMS_JS + (DIALOG if "dialog" in request.GET else page)
     return HttpResponse(engines["django"].from_string(page).render({"form": form, "request": request}, request))
 
 
