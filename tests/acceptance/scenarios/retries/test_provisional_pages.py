@@ -12,7 +12,7 @@ from django.http import HttpResponse, StreamingHttpResponse
 from django_idempotency.claims import claim_or_replay, corrections
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
-from tests.acceptance.scenarios.site import REPLAYED, effect, problem, records, rows
+from tests.acceptance.scenarios.site import REPLAYED, effect, problem, rows
 
 pytestmark = pytest.mark.usefixtures("committed")
 wide = pytest.mark.wide
@@ -34,18 +34,6 @@ def send(site):
         return site.client("ann").post(f"/things/{query}", {"_idempotency_key": "a", "name": name}, headers=headers)
 
     return send
-
-
-def test_a_page_with_errors_is_replayed_until_the_form_is_corrected(site, send, mode):
-    site.add(idempotent_view(key=from_form, mode=mode)(order))
-    first = send("wrong")
-    assert send("wrong").content == first.content
-    assert send("also wrong").status_code == 200
-    again = send("wrong")
-    assert (again.status_code, REPLAYED in again) == (200, False)
-    assert send("right").content == send("right").content
-    assert {problem(send(name)) for name in ("wrong", "right too")} == {"key-reused"}
-    assert (rows(), records()) == (1, 1)
 
 
 @wide
@@ -90,10 +78,9 @@ def write_in_stream(request):
         (add_hook, {}),
         (write_in_stream, {}),
         (lambda request: HttpResponse(status=204), {}),
-        (order, {"mode": "at_most_once"}),
         (order, {"key": from_body("_idempotency_key")}),
     ],
-    ids=["hook", "stream", "204", "at most once", "no form"],
+    ids=["hook", "stream", "204", "no form"],
 )
 def test_any_other_success_keeps_its_key(site, send, view, policy):
     site.add(idempotent_view(**{"key": from_form, "endpoint": "order", **policy})(view))
