@@ -1,7 +1,7 @@
 """What protection costs, beside a release, a hand-written floor and other packages. Not collected as tests.
 
-``views`` holds what is compared, and ``cases`` what is sent to it. ``workers`` starts a ``worker`` for each version of
-the package, ``measure`` gives them turns, and ``comparison`` makes the tables.
+``effects`` and ``views`` hold what is compared, and ``cases`` what is sent to it. ``workers`` starts a ``worker`` for
+each version of the package, ``measure`` gives them turns, and ``comparison`` makes the tables.
 
-``failures``, ``growth``, ``workflows`` and the other modules with a ``main`` are commands of their own.
+``instructions``, ``failures``, ``growth`` and the other modules with a ``main`` are commands of their own.
 """

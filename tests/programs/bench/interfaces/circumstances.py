@@ -17,8 +17,8 @@ from django_idempotency.http import renamed_views
 from django_idempotency.models import OutcomeCount
 from django_idempotency.urls import protect
 
+from ..effects import Authentication, Caller
 from ..models import Payment
-from ..views import Authentication, Caller
 from .request_views import OURS, UNPROTECTED, Pay
 from .requests import Input, build_order, build_sender
 from .rows import Probe, Row, clock_time, processor_time

@@ -1,0 +1,1 @@
+"""Counts of instructions. Each contender gets a process, in which ``counted`` serves the ``rows``."""
