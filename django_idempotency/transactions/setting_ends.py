@@ -48,8 +48,8 @@ class SettingEnds:
         """The earlier values of those that it sets only once."""
         self._wrappers_of_lasting: list[Execute] = []
 
-    def may_act(self) -> bool:
-        """Return whether a statement outside any block must pass ``execute``. Without wrappers, none does."""
+    def must_see_all(self) -> bool:
+        """Return whether each statement must pass ``execute``. Without wrappers, only a setting in a block must."""
         return bool(self._lasting) or db.has_other_wrappers(self._connection)
 
     def execute(self, execute: db.Execute, sql: object, params: Params, many: bool, context: dict[str, Any]) -> object:
