@@ -8,11 +8,11 @@ from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent
-from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 
 from ...core.fingerprint import FORM, MULTIPART
+from ...keys import SkippingHandler
 
 FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
 """Django answers each of these with 400."""
@@ -45,7 +45,7 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
         parts: Any = _Parts(request, read)
         # What cannot be parsed is left to the view. The client's charset could be one that takes seconds to decode.
         with suppress(MultiPartParserError, LookupError, TypeError):
-            MultiPartParser(request.META, parts, [_DiscardingHandler()], "utf-8").parse()
+            MultiPartParser(request.META, parts, [SkippingHandler()], "utf-8").parse()
 
 
 def has_own_parser(request: HttpRequest) -> bool:
@@ -67,11 +67,3 @@ class _Parts:
         chunk = self._read(size)
         self._left -= chunk.count(self._boundary)
         return chunk
-
-
-class _DiscardingHandler(FileUploadHandler):
-    def receive_data_chunk(self, raw_data: bytes, start: int) -> None:
-        pass
-
-    def file_complete(self, file_size: int) -> None:
-        pass
