@@ -107,10 +107,10 @@ def add_viewset(mixins):
     urlpatterns.extend(router.urls)
 
 
-def post(application, key):
+def post(application, key, address="/groups/"):
     environ = {
         "REQUEST_METHOD": "POST",
-        "PATH_INFO": "/groups/",
+        "PATH_INFO": address,
         "HTTP_HOST": "shop",
         "HTTP_IDEMPOTENCY_KEY": key,
         "CONTENT_TYPE": "application/json",
