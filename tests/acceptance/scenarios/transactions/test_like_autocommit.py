@@ -2,11 +2,13 @@
 
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from django.contrib.auth.models import Group, Permission
 from django.db import DatabaseError, IntegrityError, connection, connections, transaction
 from django.db.models.signals import m2m_changed, post_delete
+from django.test.utils import CaptureQueriesContext
 
 from example_project.payments.models import Transfer
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, rows
@@ -163,6 +165,44 @@ def test_many_writes_leave_no_savepoints_open(site):
 
     site.add(viewset(handle, {}))
     assert site.send().json() == 2  # the transaction, and the savepoint after the claim
+
+
+@pytest.mark.wide
+@on_postgresql
+@pytest.mark.parametrize(
+    ("watch", "cursors"),
+    [
+        (nullcontext, 1),
+        (lambda: connection.execute_wrapper(pass_on), 3),
+        (lambda: CaptureQueriesContext(connection), 3),
+    ],
+    ids=["nobody", "wrapper", "query log"],
+)
+def test_the_savepoint_of_a_block_takes_a_cursor_only_if_somebody_watches_it(site, monkeypatch, watch, cursors):
+    def handle(call):
+        with monkeypatch.context() as patch, watch():
+            opened = Mock(wraps=connection.create_cursor)
+            patch.setitem(vars(connections["default"]), "create_cursor", opened)
+            with transaction.atomic():
+                effect()
+        return Reply(201, opened.call_count)
+
+    site.add(viewset(handle))
+    assert (site.send().json(), rows()) == (cursors, 1)
+
+
+@pytest.mark.wide
+def test_a_refusal_whose_only_block_was_rolled_back_releases_its_key(site, mode):
+    def handle(call):
+        with suppress(KeyError), transaction.atomic():
+            effect()
+            raise KeyError
+        return Reply(400)
+
+    handling = Handling(handle)
+    site.add(viewset(handling, {"mode": mode}))
+    assert [site.send().status_code for _ in range(2)] == [400, 400]
+    assert (handling.entered, rows()) == (2, 0)
 
 
 @on_postgresql
