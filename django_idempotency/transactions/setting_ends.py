@@ -48,7 +48,7 @@ class SettingEnds:
         """The earlier values of those that it sets only once."""
         self._wrappers_of_lasting: list[Execute] = []
 
-    def must_see_all(self) -> bool:
+    def may_act(self) -> bool:
         """Return whether each statement must pass ``execute``. Without wrappers, only a setting in a block must."""
         return bool(self._lasting) or db.has_other_wrappers(self._connection)
 

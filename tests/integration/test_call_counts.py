@@ -14,7 +14,7 @@ from django.db import connection
 from tests.support.repository.releases import ROOT
 
 CALLS = {
-    "sqlite": {"fresh": 402, "ten blocks": 666, "replay": 280},
+    "sqlite": {"fresh": 401, "ten blocks": 645, "replay": 280},
     "postgresql": {"fresh": 364, "ten blocks": 755, "replay": 279},
 }
 

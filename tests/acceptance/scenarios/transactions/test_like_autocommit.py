@@ -187,7 +187,7 @@ def test_the_savepoint_of_a_block_takes_a_cursor_only_if_somebody_watches_it(sit
                 effect()
         return Reply(201, opened.call_count)
 
-    site.add(viewset(handle))
+    site.add(viewset(handle, {}))
     assert (site.send().json(), rows()) == (cursors, 1)
 
 
