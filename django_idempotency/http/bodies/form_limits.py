@@ -12,6 +12,7 @@ from django.http import HttpRequest
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 
 from ...core.fingerprint import FORM, MULTIPART
+from ...internals.django.plain_files import boundary_of
 from ...keys import SkippingHandler
 
 FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
@@ -57,7 +58,7 @@ class _Parts:
 
     def __init__(self, request: HttpRequest, read: Callable[[int], bytes]) -> None:
         self._read = read
-        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+        self._boundary = boundary_of(request)
         limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
         self._left = inf if None in limits else 2 * sum(limits)  # Twice, so that Django's own count ends first.
 
