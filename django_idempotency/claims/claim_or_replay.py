@@ -63,7 +63,7 @@ lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
 lazy from ..storage.mismatches import count_mismatch
 lazy from ..storage.schema import explain_schema, is_missing
-lazy from ..transactions.second_connection import NoSecondConnection, second_connection
+lazy from ..transactions.second_connection import NoSecondConnection, second_connection, suspended_connection
 lazy from .at_most_once import AtMostOnceClaim
 lazy from .leased import LeasedClaim
 
@@ -356,6 +356,8 @@ def _pause(attempt: Claim) -> None:
         first request, the database could end the deadlock by cancelling it.
     """
     used = [block.connection for block in attempt.transactions.blocks.values() if block.pre_claim_savepoint]
+    if suspended := suspended_connection.get():
+        used.append(suspended)
     attempt.transactions.roll_back_keeping_connections()
     sleep(_POLL_INTERVAL)
     if any(not connection.in_atomic_block or is_blocking(connection) for connection in used):

@@ -10,7 +10,7 @@ from typing import Any
 from django.forms import BaseForm, BaseFormSet
 from django.forms.formsets import DELETION_FIELD_NAME
 from django.forms.utils import ErrorList
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, QueryDict
 from django.template import loader
 
 from ..claims.base import Claim, find_current_claim
@@ -64,6 +64,9 @@ def _search_context(request: HttpRequest, context: object) -> Iterator[bool]:
                 yield bool(form)
             elif _is_validated(form, request) and not _is_deleted(form):
                 yield _has_errors(form, request)
+                # A form for one row of a file is not all of the request. The view may have saved the other rows.
+                if _is_a(BaseForm, form) and not _is_a(QueryDict, form.data):
+                    yield False
 
 
 def _has_errors(form: Any, request: HttpRequest) -> bool:

@@ -38,6 +38,9 @@ _IDENTITY = {
 _timer: ContextVar[Timer | None] = ContextVar("django_idempotency_second_connection_timer", default=None)
 """The timer that breaks the request's own connection, while the request claims on a second one."""
 
+suspended_connection: ContextVar[BaseDatabaseWrapper | None] = ContextVar("django_idempotency_suspended", default=None)
+"""The request's own connection, whose transaction keeps its locks while the request claims on a second one."""
+
 
 class NoSecondConnection(StoreUnavailable):
     """The view must not run. The reason names the way out."""
@@ -59,7 +62,7 @@ def second_connection(alias: str, max_wait: float = 0.0) -> Iterator[BaseDatabas
         _probe(own, second, has_address=bool(address))
         limit = nullcontext() if address else cut_off_after(LONGEST_WAIT + max_wait, own)
         try:
-            with limit as timer, _timer.set(timer):
+            with limit as timer, _timer.set(timer), suspended_connection.set(own):
                 yield second
         except CutOff as error:
             raise _explain(alias, error) from error

@@ -25,8 +25,7 @@ from django_idempotency.outbox import dispatching
 
 @task
 {define} hang():
-    os.kill(os.getpid(), signal.SIGTERM)
-    threading.Event().wait()
+    {body}
 
 @idempotent_view(scope=lambda request: "ann", endpoint="shop.order")
 def view(request):
@@ -40,12 +39,22 @@ view(RequestFactory().post("/", headers=dict(idempotency_key="k" * 32)))
 StagedTask.objects.update(due_at=F("staged_at"))
 dispatching.BATCH_SECONDS = 1
 signal.alarm(30)  # This only ends a sweeper that hangs.
-call_command("idempotency", "sweep", "--forever")
-print(StagedTask.objects.get().kind)
+call_command("idempotency", *{command})
+print(*StagedTask.objects.values_list("kind", flat=True), Group.objects.count())
 """
+
+
+def sweep(folder, command, body, define="def"):
+    """Return the kinds of the tasks that are left, and the number of groups."""
+    write_project(folder, settings="ROOT_URLCONF, urlpatterns = __name__, []\nimport logging\nlogging.disable()")
+    return run_python(folder, "-c", SHOP.format(define=define, body=body, command=command)).splitlines()[-1]
 
 
 @pytest.mark.parametrize("define", ["def", "async def"])
 def test_sigterm_ends_a_sweeper_in_which_a_task_hangs(tmp_path, define):
-    write_project(tmp_path, settings="ROOT_URLCONF, urlpatterns = __name__, []\nimport logging\nlogging.disable()")
-    assert run_python(tmp_path, "-c", SHOP.format(define=define)).endswith("celery-taken\n")
+    hang = "os.kill(os.getpid(), signal.SIGTERM); threading.Event().wait()"
+    assert sweep(tmp_path, ["sweep", "--forever"], hang, define) == "celery-taken 1"
+
+
+def test_a_single_sweep_waits_for_the_end_of_a_slow_task(tmp_path):
+    assert sweep(tmp_path, ["sweep"], "threading.Event().wait(2); Group.objects.create(name='late')") == "2"

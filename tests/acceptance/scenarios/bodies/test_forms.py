@@ -507,3 +507,17 @@ def test_a_form_may_clean_its_data_to_something_else_than_a_dictionary(site):
     first = site.send(body=b"order-amount=10", content_type=FORM)
     assert first.status_code == 200
     assert_replays(site.send(body=b"order-amount=10", content_type=FORM), first)
+
+
+@pytest.mark.parametrize("chosen", ["atomic", "at_most_once"])
+def test_a_page_that_shows_only_the_rejected_rows_of_a_file_cannot_be_corrected(site, templates, chosen):
+    templates["rejected.html"] = "{{ rejected.0.errors }}"
+
+    def pay_out(request):
+        effect()
+        row = forms.Form({"amount": "x"})
+        row.add_error(None, "This is no amount.")
+        return render(request, "rejected.html", {"rejected": [row]})
+
+    site.add(idempotent_view(mode=chosen, endpoint="pay_out")(pay_out))
+    assert ([site.send(body={"time": time}).status_code for time in (1, 2)], rows()) == ([200, 422], 1)

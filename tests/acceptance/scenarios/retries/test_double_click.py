@@ -125,14 +125,15 @@ def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, clock, mode, po
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL is asked who waits")
 @pytest.mark.parametrize("is_needed", [False, True], ids=["its own", "needed by the first"])
+@pytest.mark.parametrize("mode", ["atomic", "at_most_once"])
 def test_a_second_click_waits_with_its_locks_unless_the_first_needs_them(
-    committed, site, clock, in_atomic_requests, is_needed
+    committed, site, clock, in_atomic_requests, is_needed, mode
 ):
     """With ATOMIC_REQUESTS, it keeps the locks that it has taken before its claim."""
     is_running, may_go_on = Event(), Event()
     locked = Group.objects.filter(pk=Group.objects.create(name="locked").pk)
 
-    @idempotent_view(key=from_form, scope=lambda request: "ann", endpoint="order")
+    @idempotent_view(key=from_form, scope=lambda request: "ann", endpoint="order", mode=mode)
     def order(request):
         is_running.set()
         assert may_go_on.wait(30)
