@@ -95,7 +95,7 @@ def serve_refund_page(request: HttpRequest, payment: Payment, admin_context: dic
     form = RefundForm(request.POST or None, payment)
     if form.is_valid():
         shown, amount = form.cleaned_data["shown"], form.cleaned_data["amount_now"]
-        status = send_refund(payment, amount, own_sum=shown - in_dashboard)
+        status = send_refund(payment, amount, own_sum=shown - in_dashboard, made_by=request.user.get_username())
         sums = read_sums(payment, in_dashboard)
         level, text = explain_unsent(sums, shown, amount) if status == 409 else OUTCOMES[status]
         return report(request, level, text.format(format_cents(amount)), sums)
@@ -118,11 +118,11 @@ def serve_refund_page(request: HttpRequest, payment: Payment, admin_context: dic
     return TemplateResponse(request, "payments/refund.html", admin_context | context)
 
 
-def send_refund(payment: Payment, amount: int, own_sum: int) -> int:
+def send_refund(payment: Payment, amount: int, own_sum: int, made_by: str) -> int:
     """Refund the amount if the shop's own refunds still add up to ``own_sum``, and return the answer's status."""
-    order = str(payment.order_id)
+    order, total = str(payment.order_id), own_sum + amount
     try:
-        return refund_order(order=order, charge=payment.charge, total=own_sum + amount, refunded=own_sum).status
+        return refund_order(order=order, charge=payment.charge, total=total, refunded=own_sum, made_by=made_by).status
     except IdempotencyError:  # The sweeper finishes the refund.
         return 202
 

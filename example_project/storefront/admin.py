@@ -1,12 +1,15 @@
 """Staff book a bank transfer by adding a payment. They cannot change or delete one, which could reopen its order."""
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from django import forms
 from django.contrib import admin
 from django.contrib.auth import get_user_model
+from django.db.models import QuerySet
 from django.http import HttpRequest
 
+from .customers import find_customers, list_user_fields
 from .models import Payment, Refund
 
 if TYPE_CHECKING:
@@ -16,9 +19,8 @@ else:
     ModelAdmin = admin.ModelAdmin
     ModelForm = forms.ModelForm
 
-NAMES = (get_user_model().USERNAME_FIELD, "first_name", "last_name", "email")
-USER_FIELDS = get_user_model()._meta.fields  # noqa: SLF001 - documented by Django
-OWNER_FIELDS = [f"order__owner__{field.name}" for field in USER_FIELDS if field.name in NAMES]
+USER_FIELDS = list_user_fields(get_user_model().USERNAME_FIELD, "first_name", "last_name", "email")
+OWNER_FIELDS = [f"order__owner__{name}" for name in USER_FIELDS]
 
 
 class TransferForm(ModelForm):
@@ -52,9 +54,20 @@ class PaymentAdmin(ModelAdmin):
     list_select_related = ("order__owner",)
     list_filter = ("status", "is_disputed")
     search_fields = ("order__id", "intent", *OWNER_FIELDS)
+    search_help_text = 'A customer\'s id, username, e-mail address or name, an id at Stripe, or "order 17".'
 
     def get_queryset(self, request: HttpRequest) -> Any:
         return super().get_queryset(request).prefetch_related("order__refunds")
+
+    def get_search_results(
+        self, request: HttpRequest, queryset: QuerySet[Payment], search_term: str
+    ) -> tuple[QuerySet[Payment], bool]:
+        text = " ".join(search_term.replace('"', " ").split())
+        if text and (customers := find_customers(text)).exists():
+            return queryset.filter(order__owner__in=customers), False
+        if order := re.fullmatch(r"order (\d+)", text, re.IGNORECASE):  # The number alone may be a customer's id.
+            return queryset.filter(order__id__iexact=order[1]), False
+        return super().get_search_results(request, queryset, search_term)
 
     def get_fields(self, request: HttpRequest, obj: Payment | None = None) -> Any:
         return self.list_display if obj else ("order", "amount")

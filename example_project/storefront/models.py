@@ -55,6 +55,8 @@ class Refund(models.Model):
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=20, default="sending", help_text="sending, or the status at Stripe")
     created_at = models.DateTimeField(auto_now_add=True)
+    # This is a name and no foreign key, so that it stays when that member of staff is deleted.
+    made_by = models.CharField(max_length=255, blank=True, default="", db_default="")
 
     FAILED = ("failed", "canceled")
 

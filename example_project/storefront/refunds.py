@@ -28,9 +28,9 @@ NOT_BEGUN = "This total is refunded already, another refund is being sent, or th
 
 
 @operation("shop.refund", systems=STRIPE.systems)
-def refund(op: Op, /, *, order_id: int, total: int = 0, **former: int) -> Answer:
+def refund(op: Op, /, *, order_id: int, total: int = 0, made_by: str = "", **former: int) -> Answer:
     """:param former: the parameters of a refund that began before ``total`` existed, and that the sweeper finishes."""
-    params = op.phase("begin", lambda: begin(order_id, total))
+    params = op.phase("begin", lambda: begin(order_id, total, made_by))
     if params is None:
         return op.finish(lambda: {"detail": NOT_BEGUN}, status=409)
     try:
@@ -48,14 +48,14 @@ def refund(op: Op, /, *, order_id: int, total: int = 0, **former: int) -> Answer
     return op.finish(end, status=HTTP_STATUSES[status])
 
 
-def begin(order_id: int, total: int) -> dict[str, Any] | None:
+def begin(order_id: int, total: int, made_by: str = "") -> dict[str, Any] | None:
     order = payments.lock_order(order_id)
     payment = Payment.objects.filter(order=order, status="paid", is_disputed=False).exclude(intent="").first()
     amount = total - sum_refunds(order_id)
     # Until Stripe has answered a refund, nobody knows how much is missing from the total.
     if payment is None or amount <= 0 or order.refunds.filter(status="sending").exists():
         return None
-    row = order.refunds.create(id=str(uuid4()), amount=amount)
+    row = order.refunds.create(id=str(uuid4()), amount=amount, made_by=made_by)
     return {"payment_intent": payment.intent, "amount": amount, "metadata": {"shop_refund": row.pk}}
 
 
@@ -86,7 +86,8 @@ def order_refunds(request: Request, pk: int) -> Response:
     if request.method == "POST":
         serializer = RefundRequest(data=request.data, context={"paid": payment.amount})
         serializer.is_valid(raise_exception=True)
-        answer = refund(order_id=pk, total=serializer.validated_data["total"])
+        answer = refund(order_id=pk, total=serializer.validated_data["total"], made_by=request.user.get_username())
         return Response(answer.data, status=answer.status)
-    refunds = Refund.objects.filter(order=pk).order_by("created_at").values("id", "amount", "status")
-    return Response({"refunds": list(refunds), "total": sum_refunds(pk)})
+    refunds = Refund.objects.filter(order=pk).order_by("created_at")
+    listed = list(refunds.values("id", "amount", "status", "made_by", "created_at"))
+    return Response({"refunds": listed, "total": sum_refunds(pk)})

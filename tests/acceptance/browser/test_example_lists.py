@@ -5,9 +5,11 @@ from django.conf import settings
 from django.contrib.auth.models import User
 from django.test import Client
 
-from example_project.payments import orders
+from example_project.bookshop import models as bookshop
+from example_project.payments import cards, orders, services
 from example_project.payments.factories import AccountFactory
-from example_project.payments.models import CardPayment, Charge, Order, Payment
+from example_project.payments.models import CardPayment, Charge, Order, Payment, Subscription
+from example_project.storefront import models as storefront
 from tests.support.timing.waiting import eventually
 
 LISTS = ["order", "payment", "cardpayment", "charge"]
@@ -32,13 +34,17 @@ def browser(staff, opened):
     return opened
 
 
-def add_customer(username, first_name="", last_name="", reference="annual plan"):
+def add_customer(username, first_name="", last_name="", reference="annual plan", **fields):
     """Give a new customer one row in each list."""
-    owner = User.objects.create(username=username, first_name=first_name, last_name=last_name)
+    owner = User.objects.create(username=username, first_name=first_name, last_name=last_name, **fields)
     Payment.objects.create(order=Order.objects.create(owner=owner, amount=20_00), amount=20_00, status="paid")
     row = {"account": AccountFactory(owner=owner), "amount": 1250_00, "currency": "EUR", "reference": reference}
     CardPayment.objects.create(**row, processor_charge=f"ch_{owner.pk:032}")
     Charge.objects.create(**row, status="authorised")
+    book = bookshop.Order.objects.create(owner=owner, product="book", amount=2000)
+    bookshop.Payment.objects.create(order=book, product="book", amount=2000, paid_by=reference)
+    order = storefront.Order.objects.create(owner=owner, items=[], amount=2000)
+    storefront.Payment.objects.create(order=order, amount=2000, intent=reference)
     return owner
 
 
@@ -48,7 +54,8 @@ def search(browser, typed):
     field.clear()
     field.send_keys(typed)
     browser.follow()
-    return sorted(cell.text for cell in browser.all(".field-link_to_customer, .field-name_owner"))
+    cells = browser.all("td.field-name_owner, .field-link_to_customer, .field-name_customer")
+    return sorted(cell.text for cell in cells)
 
 
 @pytest.mark.parametrize("rows", LISTS)
@@ -62,6 +69,31 @@ def test_a_search_matches_whole_words_and_shows_the_name(browser, subtests, rows
     for typed, names in found.items():
         with subtests.test(typed):
             assert search(browser, typed) == names
+
+
+@pytest.mark.parametrize(
+    "rows", [*(f"payments/{rows}" for rows in [*LISTS, "account"]), "storefront/payment", "bookshop/payment"]
+)
+def test_a_text_that_names_a_customer_exactly_lists_no_row_of_another(browser, subtests, rows):
+    add_customer("ann", "Ann", "Lee", pk=170_017, email="ann@example.com")
+    add_customer("mary", "Mary Ann", "Lee", reference="order-170017 ann@example.com", email="mary.ann@example.com")
+    add_customer("namesake", "Ann", "Lee")
+    User.objects.create(username="lee")
+    found = {"170017": ["ann"], "ann": ["ann"], "Ann@example.com": ["ann"], '"ann  lee" ': ["ann", "namesake"]}
+    found |= {"lee": [], "": ["ann", "mary", "namesake"]}
+    browser.open(f"/admin/{rows}/")
+    for typed, usernames in found.items():
+        with subtests.test(typed):
+            names = [name for name in search(browser, typed) if name != "-"]  # The shop's own accounts have no owner.
+            assert sorted(name.rpartition("(")[2].rstrip(")") for name in names) == usernames
+
+
+def test_the_storefront_finds_an_order_whose_number_is_a_customers_id_too(browser):
+    order = storefront.Order.objects.create(pk=170_017, owner=add_customer("bob"), items=[], amount=2000)
+    storefront.Payment.objects.create(order=order, amount=2000)
+    add_customer("ann", pk=170_017)
+    browser.open("/admin/storefront/payment/")
+    assert [search(browser, "170017"), search(browser, "Order 170017")] == [["ann"], ["bob"]]
 
 
 def test_a_card_payment_is_found_by_its_ids_and_its_reference_and_its_page_has_them(browser):
@@ -85,10 +117,14 @@ def test_a_search_from_the_orders_of_one_customer_finds_another(browser):
     assert search(browser, "bob") == ["bob"]
 
 
-@pytest.mark.parametrize("rows", LISTS)
+@pytest.mark.parametrize("rows", [*LISTS, "account", "transfer", "subscription"])
 def test_a_list_with_long_names_fits_a_laptop_and_a_telephone(browser, tmp_path, rows):
     add_customer("customer-0b0e9c5c8a54", "Joanna", "Leeds", reference="order-0b0e9c5c-8a54-4d0f-9d3e-6f1f4c7a2b11")
-    add_customer("ann", "Ann", "Lee", reference="x" * 100)
+    account = AccountFactory(owner=add_customer("ann", "Ann", "Lee", reference="x" * 100), name="y" * 100)
+    services.charge(account, 10_00)
+    cards.reserve(account.pk, 1250_00)
+    orders.book_transfer(Order.objects.create(owner=account.owner, amount=20_00).pk, 20_00)
+    Subscription.objects.create(account=account, amount=10_00, card="good")
     browser.open(f"/admin/payments/{rows}/")
     browser.look(tmp_path, rows)
     for width in (390, 1280 - 15):  # The browser of the tests hides its scrollbar.
@@ -101,6 +137,38 @@ def fill_in_transfer(browser, order, euros):
     browser.open("/admin/payments/payment/add/")
     browser.one("[name=order]").send_keys(str(order.pk))
     browser.one("#payment_form [name$=amount]").send_keys(euros)
+
+
+def test_a_click_on_a_customer_in_the_picker_picks_that_order(browser, tmp_path):
+    add_customer("bob")
+    order = Order.objects.create(owner=User.objects.create(username="ann"), amount=20_00)
+    browser.open("/admin/payments/payment/add/")
+    form = browser.driver.current_window_handle
+    browser.one("#lookup_id_order").click()
+    (picker,) = eventually(lambda: set(browser.driver.window_handles) - {form}, "the picker opens")
+    try:
+        browser.driver.switch_to.window(picker)
+        eventually(lambda: browser.ask("return document.readyState === 'complete' && !!window.result_list"), "its list")
+        browser.look(tmp_path, "picker")
+        assert browser.all("#result_list tbody a:not([data-popup-opener])") == []
+        browser.link("ann").click()
+    finally:
+        browser.driver.switch_to.window(form)
+    eventually(lambda: browser.one("[name=order]").get_property("value") == str(order.pk), "the order is picked")
+
+
+def test_the_ledger_names_a_bank_transfer_and_a_card_payment_as_what_they_are(browser, staff, tmp_path):
+    by_card, by_bank = (Order.objects.create(owner=staff, amount=20_00) for _ in range(2))
+    orders.begin(by_card.pk, "attempt")
+    orders.book(by_card.pk, "attempt", "ch_1", 20_00)
+    fill_in_transfer(browser, by_bank, "20")
+    browser.follow()
+    orders.book(by_bank.pk, "late attempt", "ch_2", 20_00)
+    browser.open("/admin/payments/transfer/")
+    assert [cell.text for cell in browser.all("#result_list .field-kind")] == ["Card", "Bank transfer", "Card"]
+    browser.follow(browser.one("#result_list tbody tr:nth-child(2) a"))
+    browser.look(tmp_path, "transfer")
+    assert str(by_bank) in browser.one("#content").text
 
 
 def test_a_double_click_on_add_payment_books_once_and_does_not_ask_to_return_the_transfer(browser, staff, tmp_path):

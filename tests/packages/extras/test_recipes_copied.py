@@ -151,7 +151,8 @@ def app(tmp_path, run, bank):
         for name in list_names(row):
             (shutil.copytree if name.endswith("/") else shutil.copy)(PAYMENTS / name, app / name)
     kept, _ = (app / "orders.py").read_text(encoding="utf-8").split("def post_to_ledger(")
-    (app / "orders.py").write_text(f"{kept}def post_to_ledger(order, amount):\n    print('books', amount)\n", "utf-8")
+    books = "def post_to_ledger(order, amount, *, is_bank_transfer=False):\n    print('books', amount)\n"
+    (app / "orders.py").write_text(kept + books, "utf-8")
     delete_unused_imports(app / "orders.py")
     append(app / "operations.py", "from . import checkout, refunds")
     append(app / "admin.py", "from . import order_admin")

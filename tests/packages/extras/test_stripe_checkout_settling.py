@@ -72,7 +72,10 @@ def test_the_pay_button_of_an_old_tab_leads_to_the_page_of_the_paid_order(shop):
     shop.stripe.complete(session)
     url = f"/bookshop/orders/{Order.objects.get().pk}/pay/"
     response = shop.browser.post(url, {"_idempotency_key": "the-key-of-the-old-tab", "amount": 2000})
-    assert (response["Location"], read_status(), shop.stripe.posts) == (session["success_url"], "paid", ["session"])
+    assert (read_status(), shop.stripe.posts) == ("paid", ["session"])
+    assert response["Location"] == f"{session['success_url']}?old-tab"
+    page = shop.browser.get(response["Location"]).text
+    assert ("has charged nothing" in page, "Thank you" in page) == (True, False)
 
 
 @pytest.mark.parametrize("fault", ["lost request", "lost answer"])

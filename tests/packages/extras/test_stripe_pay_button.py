@@ -1,7 +1,7 @@
 """The storefront: one intent for each order, its refunds and disputes, and a saved card beside it."""
 
 import re
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 from django.contrib.auth.models import User
@@ -332,6 +332,13 @@ def test_a_refund_that_stripe_refuses_gets_402_and_the_same_total_works_later(pa
     paid.stripe.faults["refund"] = [error(400)]
     assert [paid.refund(1000), paid.refund(1000)] == [402, 202]
     assert list_refunds() == [(1000, "failed"), (1000, "pending")]
+
+
+def test_a_refund_says_who_made_it_and_when(paid):
+    paid.refund(1000)
+    (refund,) = paid.browser.get(f"{paid.url}refunds/").json()["refunds"]
+    assert refund["made_by"] == User.objects.get(is_staff=True).username
+    assert datetime.fromisoformat(refund["created_at"]) == Refund.objects.get().created_at
 
 
 def open_the_page(store):

@@ -19,7 +19,8 @@ async function showPayButton(stripe, order) {
     message.textContent = "Please try again later.";
     return;
   }
-  if (response.status === 200 || response.status === 409) return location.assign(orderPage);
+  if (response.status === 200) return location.assign(orderPage);
+  if (response.status === 409) return location.assign(`${orderPage}?old-tab`);
   if (!response.ok) {
     message.textContent = body.detail ?? "Please try again later.";
     return;
@@ -31,7 +32,7 @@ async function showPayButton(stripe, order) {
     // Unless there is an error, the browser leaves for orderPage.
     const { error } = await stripe.confirmPayment({ elements, confirmParams: { return_url: orderPage } });
     // This tab is old: its intent has been paid or canceled meanwhile.
-    if (error.code === "payment_intent_unexpected_state") return location.assign(orderPage);
+    if (error.code === "payment_intent_unexpected_state") return location.assign(`${orderPage}?old-tab`);
     message.textContent = error.message;
   };
 }
@@ -39,6 +40,9 @@ async function showPayButton(stripe, order) {
 // For the page after Pay. It takes the body of GET /shop/orders/<id>/, and not the parameters that Stripe adds to the
 // page's URL, because anybody can edit those. With `next`, "pay" offers the Pay button, and "ask" repeats the GET soon.
 function describeOrder({ status, payment }) {
+  // The URL only chooses the words: a tab whose click has come too late must not look like a second payment.
+  const isOldTab = new URLSearchParams(location.search).has("old-tab");
+  if (status === "paid" && isOldTab) return { text: "This order is paid already." };
   if (status === "paid") return { text: "Thank you. Your order is paid." };
   if (status === "canceled") return { text: "This order is canceled." };
   if (status === "open" || payment.startsWith("requires_")) return { text: "Your order is not paid yet.", next: "pay" };

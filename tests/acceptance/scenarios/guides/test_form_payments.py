@@ -224,10 +224,10 @@ def test_a_refund_in_the_dashboard_counts_towards_the_shown_sum(refund, processo
 def test_a_colleagues_refund_just_before_the_lock_keeps_another_amount_from_being_sent(refund, processor, monkeypatch):
     begin = refunds.begin
 
-    def let_a_colleague_pass(*arguments):
+    def let_a_colleague_pass(*arguments, **options):
         monkeypatch.setattr(refunds, "begin", begin)
         assert on_another_connection(lambda: refund(3_00)) == REFUNDED
-        return begin(*arguments)
+        return begin(*arguments, **options)
 
     monkeypatch.setattr(refunds, "begin", let_a_colleague_pass)
     assert (refund(), processor.asked) == (CHANGED, [(3_00, "ch_1")])

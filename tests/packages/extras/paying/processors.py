@@ -221,14 +221,14 @@ def refund_in_the_admin(project):
 
 def refund_that_ignores_the_shown_sum(project):
     begin = refunds.begin
-    project.monkeypatch.setattr(refunds, "begin", lambda *arguments: begin(*arguments[:-1]))
+    project.monkeypatch.setattr(refunds, "begin", lambda *arguments, made_by: begin(*arguments[:-1]))
     return refund_in_the_admin(project)
 
 
 def refund_that_adds_to_the_present_sum(project):
     begin = refunds.begin
 
-    def add(order, charge, attempt, total, refunded):
+    def add(order, charge, attempt, total, refunded, made_by):
         return begin(order, charge, attempt, Payment.objects.get().refunded + total - refunded)
 
     project.monkeypatch.setattr(refunds, "begin", add)
