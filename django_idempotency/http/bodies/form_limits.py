@@ -43,7 +43,7 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
     if request.content_type == FORM and _BEGINNING_OF_FORM.fullmatch(read(_CHUNK)):
         raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
     if request.content_type == MULTIPART and not has_own_parser(request):  # Another parser may have other limits.
-        parts: Any = _Parts(request, read)
+        parts: Any = LimitedParts(request, read, times=2)  # Twice the limit, so that Django's own count ends first.
         # What cannot be parsed is left to the view. The client's charset could be one that takes seconds to decode.
         with suppress(MultiPartParserError, LookupError, TypeError):
             MultiPartParser(request.META, parts, [SkippingHandler()], "utf-8").parse()
@@ -53,14 +53,14 @@ def has_own_parser(request: HttpRequest) -> bool:
     return request.content_type == MULTIPART and request.multipart_parser_class is not MultiPartParser
 
 
-class _Parts:
+class LimitedParts:
     """The stream for the multipart parser. It fails after too many parts, since Django does not count unnamed files."""
 
-    def __init__(self, request: HttpRequest, read: Callable[[int], bytes]) -> None:
+    def __init__(self, request: HttpRequest, read: Callable[[int], bytes], *, times: int = 1) -> None:
         self._read = read
         self._boundary = boundary_of(request)
         limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
-        self._left = inf if None in limits else 2 * sum(limits)  # Twice, so that Django's own count ends first.
+        self._left = inf if None in limits else times * sum(limits) + 1  # The last boundary begins no part.
 
     def read(self, size: int) -> bytes:
         if self._left < 0:

@@ -16,7 +16,7 @@ from ...core.fingerprint import EventRules, FingerprintRules
 from ...core.headers import UNNAMED_PARTS
 from ...internals.django.texts import read_unnamed_parts
 from ...keys import FORM_ERRORS
-from .multipart import LimitedParts
+from .form_limits import LimitedParts
 from .streams import peek
 
 
@@ -44,7 +44,7 @@ def _digest(request: HttpRequest, file: IO[bytes]) -> str:
     file.seek(0)
     boundary = (request.content_params or {}).get("boundary", "").encode()
     digest = hashlib.sha256()
-    for headers, chunks in read_unnamed_parts(LimitedParts(request, file), boundary):
+    for headers, chunks in read_unnamed_parts(LimitedParts(request, file.read), boundary):
         content = hashlib.sha256()
         for chunk in chunks:
             content.update(chunk)

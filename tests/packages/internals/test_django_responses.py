@@ -16,7 +16,6 @@ from django_idempotency.internals.django.responses import (
     find_marks,
     find_used_nonce,
     has_been_validated,
-    list_headers,
     post_render_callbacks,
     set_nonce,
 )
@@ -62,8 +61,3 @@ def test_the_middleware_sends_the_nonce_that_was_set(rf):
     response = ContentSecurityPolicyMiddleware(view)(rf.get("/"))
     assert response[CSP.HEADER_ENFORCE] == "script-src 'nonce-abc'"
     assert list(find_marks(response).values()) == [{"script-src": [CSP.NONCE]}]
-
-
-def test_the_headers_of_a_response_are_listed_as_its_items():
-    response = HttpResponse(headers={"X-Total": 3, "vary": "Cookie"})
-    assert list_headers(response) == [*response.items()]

@@ -463,3 +463,13 @@ def test_a_replay_parses_its_body_only_when_its_data_is_read(site):
         assert replay.data == data
         assert replay.data["text"]
         assert loads.call_args_list.count(mock.call(body)) == 1
+
+
+def test_a_view_may_replace_the_headers_of_its_response_by_a_dict(site):
+    def export(call):
+        response = HttpResponse("a,b")
+        response.headers = {"Content-Type": "text/csv"}
+        return response
+
+    site.add(function(export, {}))
+    assert [(each.text, each["Content-Type"]) for each in (site.send(), site.send())] == [("a,b", "text/csv")] * 2
