@@ -199,11 +199,11 @@ DIFFERENCES = [
     Difference("how-to/tasks.md", "**A message goes out at once** before the view's first write", sent_at_once),
     Difference("explanation/limits.md", "`handler404` and its like get the exception first", early_error_views),
     Difference("explanation/limits.md", "After a crash, `process_exception` runs again", repeated_exception_hooks),
-    Difference(VIEWS, "the claim commits what was done before the handler", committed_before_claim),
+    Difference(VIEWS, "committing the claim also commits the work of earlier code", committed_before_claim),
     Difference(VIEWS, "A view in PHASED mode has no transaction but those of its phases", outside_transaction),
     Difference("how-to/tenants.md", "In a phase, a nested `@once` function or a stored function", setting_in_phase),
     Difference(VIEWS, "the writes of the code around the handler commit with that record", recorded_refusal),
-    Difference(VIEWS, "What follows the protection runs in a new transaction", new_transaction),
+    Difference(VIEWS, "the rest of an outer decorator, gets a new transaction", new_transaction),
     Difference("how-to/tenants.md", "and the view's own stays", own_setting),
     Difference(
         "explanation/limits.md",
