@@ -14,13 +14,18 @@ _CLOCKS_DIFFER = timedelta(seconds=1)
 
 HOW_TO_FIND_OUT = (
     gettext_lazy("Look for its effect first, such as the invoice or the mail for its request."),
-    gettext_lazy("Its queue knows it by the task id in its last error. If that has none, use the id beside its name."),
-    gettext_lazy("The workers of Celery, Huey and RQ log that id, at the level INFO."),
+    gettext_lazy("If its last error has no task id, a task of Celery has the id beside its name."),
+    gettext_lazy("The workers of Celery, Huey and RQ log the task id, at the level INFO."),
     gettext_lazy(
         "Those of Django Q log another name instead, by default django_q.humanhash.humanize('ID'). In manage.py shell, "
         "django_q.tasks.fetch('ID') finds a task that has ended, but by default only among the last 250 successes."
     ),
     gettext_lazy("Those of Dramatiq log a task that succeeds only if they run with --verbose."),
+    gettext_lazy(
+        "A backend of django.tasks makes its own id, so no log has the one that you see here. Look for the task's name "
+        "from its time on. Workers log that at the level INFO, if LOGGING lets it pass, and dj-queue has it only in "
+        "its table of jobs. Other requests' tasks have that name too, so a line alone does not prove that it has run."
+    ),
     gettext_lazy("If you find nothing, it may still be running, or wait in its queue or for its delay."),
 )
 

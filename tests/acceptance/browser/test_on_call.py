@@ -1,6 +1,7 @@
 """Somebody on call decides about keys, resumes them and searches, also on a telephone."""
 
 import json
+import re
 from datetime import timedelta
 
 import pytest
@@ -87,6 +88,7 @@ def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_r
     browser.look(tmp_path, "preview")
     shown = browser.one(".idempotency-preview").text
     assert all(each in shown for each in ("402 Payment Required", '"amount": 2400', "<b>Ann</b>", "didn't go through"))
+    assert re.search(r"gets this answer until \w+\.? \d+, \d{4}", shown)
     assert browser.barriers(".idempotency-decision") == []
     assert now(key).state == "in_flight"
 
@@ -134,6 +136,11 @@ def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, brow
     browser.open(f"{LIST}{keys['refused'].pk}/failed/")
     browser.look(tmp_path, "failed")
     assert "Leave it empty" in browser.one(".idempotency-decision").text
+    fill_in(browser, reason="The bank has no charge.")
+    pass_preview(browser)
+    browser.look(tmp_path, "failed-preview")
+    assert "Nothing is saved yet" in browser.one(".idempotency-preview").text
+    assert keys["refused"].pk in ids_in_review()
 
 
 def test_the_form_shows_the_shape_of_another_result_without_its_values(keys, browser):
@@ -162,6 +169,27 @@ def test_a_double_click_on_a_decision_says_what_was_done(keys, browser, tmp_path
     browser.picture(tmp_path / "twice.png", height=700)
     assert LogEntry.objects.get(object_id=str(keys[slug].pk)).change_message in said
     assert "Nothing was done" not in said
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+@pytest.mark.parametrize("address", [LIST, PAGE, f"{LIST}resume/"], ids=["list", "dashboard", "resume"])
+def test_the_name_of_an_operation_breaks_only_between_its_words(keys, browser, tmp_path, address, width):
+    browser.resize(width, 900)
+    browser.open(address)
+    browser.picture(tmp_path / f"names-{width}.png", height=1500)
+    lines_of_words = browser.ask("""
+        const texts = document.createTreeWalker(document.querySelector("#content"), NodeFilter.SHOW_TEXT), lines = [];
+        while (texts.nextNode()) {
+            for (const word of texts.currentNode.data.matchAll(/subscriptions?|renew|operations|gateway/gi)) {
+                const range = new Range();
+                range.setStart(texts.currentNode, word.index);
+                range.setEnd(texts.currentNode, word.index + word[0].length);
+                lines.push(range.getClientRects().length);
+            }
+        }
+        return lines;
+    """)
+    assert max(lines_of_words) == 1
 
 
 def test_a_double_click_on_resume_says_what_was_done(keys, browser):

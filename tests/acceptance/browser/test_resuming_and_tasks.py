@@ -57,3 +57,9 @@ def test_a_request_leads_to_its_given_up_task_which_names_the_caller_after_pruni
     browser.follow(browser.link(str(task)))
     assert_fits(browser, width, tmp_path / f"tasks-{width}.png")
     assert "user 5; its record is gone" in browser.one(f"#task-{task.pk} + dl").text
+    assert browser.one(f"#task-{task.pk} + dl").text.count(f"{timezone.localtime(task.staged_at):%H:%M:%S}") == 1
+    StagedTask.objects.filter(pk=task.pk).update(scope="company:7 shop.views.pay:POST")
+    browser.open(f"{LIST}find/?customer=company:7")
+    assert_fits(browser, width, tmp_path / f"customer-{width}.png")
+    assert "its record is gone" in browser.one("[aria-labelledby=tasks]").text
+    assert browser.barriers("#content-main") == []

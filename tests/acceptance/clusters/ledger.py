@@ -157,6 +157,18 @@ def statuses():
     return [[post(f"{mode}-1").status_code for mode in MODES], runs.total(), errors()]
 
 
+def releases():
+    """Release one key twice, and return the statuses of its records once a retry has finished."""
+    for _ in range(2):
+        bank_is_down.set()
+        post("phased-1")
+        IdempotencyKey.objects.filter(state="in_flight").update(lease_expires_at="2000-01-01T00:00Z")
+        call_command("idempotency", "release", "phased-1", "--whatever-happened", "--reason", "x", stdout=sys.stderr)
+    bank_is_down.clear()
+    receipt_for("phased-1")
+    return sorted(IdempotencyKey.objects.filter(key="phased-1").values_list("response_status", flat=True))
+
+
 def race(prefix=""):
     intents = [f"{mode}-{prefix}{number}" for number in range(2) for mode in MODES for _ in range(3)]
     with ThreadPoolExecutor(6) as pool:

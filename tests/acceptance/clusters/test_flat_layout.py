@@ -29,6 +29,11 @@ def test_a_flat_table_keeps_the_promise(flat, scenario, expected):
     assert flat.run(scenario) == expected
 
 
+def test_a_flat_table_keeps_a_copy_of_each_release(flat):
+    flat.run("install")
+    assert flat.run("releases") == [200, 1000, 1000]
+
+
 def test_flattening_keeps_records_and_workers_of_the_other_layout_run_nothing(flat):
     partitioned = Ledger(flat.url, flat.schema)
     partitioned.run("install")

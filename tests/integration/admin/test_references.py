@@ -1,4 +1,4 @@
-"""The page of an unfinished operation names the rows of its parameters."""
+"""The page of an operation names the rows of its parameters."""
 
 import pytest
 from django.contrib.auth.models import Permission, User
@@ -6,9 +6,14 @@ from django.contrib.auth.models import Permission, User
 from django_idempotency.core.progress import Progress
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.contents import write_progress
+from example_project.payments.checkout import pay_by_form, pay_order
 from example_project.payments.models import Account, Order
-from tests.support.databases.records import held
+from tests.integration.management.helpers import command
+from tests.support.databases.records import held, stored_response
+from tests.support.payments.bank import Bank
+from tests.support.payments.workshops import run_once
 
+from .action_helpers import decide
 from .search_helpers import VIEW, page_of, text
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
@@ -33,6 +38,25 @@ def test_each_stuck_order_is_named_on_the_page_of_its_key(admin_client, alice, s
         key = stuck(order=spell(order.pk), card="tok_secret")
         assert list_links(admin_client, key) == [f"/admin/payments/order/{order.pk}/change/"]
         assert "tok_secret" not in text(admin_client.get(page_of(key)))
+
+
+@pytest.mark.parametrize("paying", [pay_order, pay_by_form])
+def test_a_finished_payment_names_its_order_until_it_is_forgotten(admin_client, alice, settings, paying):
+    order = Order.objects.create(owner=alice, amount=4200)
+    with Bank() as bank:
+        bank.paid, settings.PROCESSOR_URL = "succeeded", f"http://{bank.address}"
+        run_once(paying, scope="alice", key="k", parameters={"order": str(order.pk), "card": "tok_secret"})
+    key = IdempotencyKey.objects.get(state="sealed")
+    assert list_links(admin_client, key) == [f"/admin/payments/order/{order.pk}/change/"]
+    assert "tok_secret" not in str(stored_response(key).headers)
+    command("forget", "--scope", key.scope)
+    assert list_links(admin_client, key) == []
+
+
+def test_a_released_payment_names_its_order(admin_client, alice):
+    order = Order.objects.create(owner=alice, amount=4200)
+    decide(admin_client, stuck(order=str(order.pk)), "release")
+    assert list_links(admin_client, IdempotencyKey.objects.get()) == [f"/admin/payments/order/{order.pk}/change/"]
 
 
 def test_the_page_opens_if_the_parameters_cannot_be_decrypted(admin_client, alice, settings):

@@ -36,6 +36,7 @@ PUBLIC = {
     "idempotencykey/styles.html": set(),
     "idempotencykey/task.html": set(),
     "idempotencykey/task_advice.html": set(),
+    "idempotencykey/task_list.html": set(),
 }
 
 

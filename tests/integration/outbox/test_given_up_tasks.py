@@ -248,6 +248,19 @@ def test_the_pages_show_nothing_of_a_record_that_the_project_hides(
         assert (str(task.pk) in page, str(task.record_id) in page, "Pay, ann" in page) == (True, False, False)
 
 
+def test_a_task_has_its_time_and_is_found_by_its_customer_after_its_record_is_gone(task, operator, monkeypatch):
+    def find(customer):
+        return operator.get(f"{KEYS}find/", {"customer": customer}).text
+
+    IdempotencyKey.objects.all().delete()
+    for page in (find("ann"), operator.get(LIST).text):
+        assert f"{timezone.localtime(task.staged_at):%Y-%m-%d %H:%M:%S}" in page
+        assert f"{LIST}{task.pk}/send/" in page
+    assert str(task.pk) not in find("an")
+    monkeypatch.setattr(IdempotencyKeyAdmin, "get_queryset", lambda *_: IdempotencyKey.objects.filter(key=""))
+    assert str(task.pk) not in find("ann")
+
+
 def test_a_task_shows_no_more_of_a_credential_than_its_record_did(task, operator):
     StagedTask.objects.update(scope="auth.user:5/sk_live_0123456789abcdefghij shop.pay:POST")
     IdempotencyKey.objects.all().delete()

@@ -1,5 +1,6 @@
 """Workers of the latest release beside today's, and after a rollback, with and without ENCRYPTION_KEYS."""
 
+import json
 import signal
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
@@ -109,6 +110,61 @@ def test_no_side_runs_an_interrupted_request_again(sides, end):
     assert_interrupted(sides, case)
 
 
+def release_by_command(side, key):
+    side.ask("command", arguments=["release", key, "--whatever-happened", "--reason", "Looked it up."])
+
+
+@each_side
+@pytest.mark.parametrize(("path", "step"), [(AT_MOST_ONCE, "run"), ("/drf/phased/", "authorise")])
+def test_no_side_replays_runs_or_chokes_on_the_copies_that_releases_leave(sides, first, path, step):
+    case, retrying = cases.request(sides.key, path), sides.workers[first]
+    for _ in range(2):
+        die_in(step, sides, first, case)
+        release_by_command(sides.new, sides.key)
+    effects = count_effects(sides)
+    for side in (sides.old, sides.new):
+        side.ask("sweep")
+        side.ask("prune")
+        assert side.ask("command", arguments=["show", sides.key, "--body"]).count(f" {sides.key}\n") == 2
+    assert (count_effects(sides), sides.new.ask("statuses_of", key=sides.key)) == (effects, [1000, 1000])
+
+    answer = retrying.ask("post", **case)
+    assert (answer["status"], answer["replayed"]) == (201, False)
+    assert sum(count_effects(sides).values()) > sum(effects.values())
+    assert_retries_run_nothing(sides, case, answer)
+    assert sides.new.ask("statuses_of", key=sides.key) == [201, 1000, 1000]
+
+
+def test_after_a_rollback_the_copy_of_a_release_is_forgotten_and_its_key_can_be_released_again(sides):
+    case = cases.request(sides.key, AT_MOST_ONCE)
+    die_in("run", sides, "new", case)
+    release_by_command(sides.new, sides.key)
+
+    def show():
+        arguments = ["show", sides.key, "--body", "--json"]
+        return json.loads(sides.new.ask("command", arguments=arguments))["databases"][0]["records"]
+
+    (copy,) = show()
+    assert copy["request"] == f"POST {AT_MOST_ONCE}"
+    sides.old.ask("command", arguments=["forget", "--scope", copy["scope"]])
+    assert show()[0]["request"] is None
+
+    die_in("run", sides, "old", case)
+    release_by_command(sides.old, show()[1]["id"])
+    assert [each["id"] for each in show()] == [copy["id"]]
+    assert_retries_run_nothing(sides, case, sides.old.ask("post", **case))
+    assert count_effects(sides) == {"run": 3}
+
+
+@each_side
+def test_each_side_prunes_the_copy_of_a_release_once_it_has_expired(sides, first):
+    die_in("run", sides, "new", cases.request(sides.key, AT_MOST_ONCE))
+    release_by_command(sides.new, sides.key)
+    sides.new.ask("expire", key=sides.key)
+    sides.workers[first].ask("prune")
+    assert sides.new.ask("statuses_of", key=sides.key) == []
+
+
 @each_side
 def test_no_side_runs_an_interrupted_correction_again(sides, first):
     refused, corrected = (cases.request(sides.key, f"{AT_MOST_ONCE}?status={status}") for status in (400, 201))
@@ -213,6 +269,13 @@ def test_a_reserved_etag_keeps_rivals_away_until_the_other_side_has_finished(sid
     assert_retries_run_nothing(sides, case, finish(sides, case, first, how))
     assert [each.ask("post", **rival)["status"] for each in (sides.old, sides.new)] == [412, 412]
     assert (sides.new.ask("order_version"), count_effects(sides, rival["key"])) == (2, {})
+
+
+def test_each_side_replays_an_operation_that_has_noted_its_order(sides):
+    case = cases.request(sides.key, f"/orders/{sides.new.ask('add_order')}/ship/") | {"if_match": '"1"'}
+    answer = sides.new.ask("post", **case)
+    assert (answer["status"], ":rows" in sides.new.ask("headers_of", key=sides.key)) == (201, True)
+    assert_retries_run_nothing(sides, case, answer)
 
 
 @each_side

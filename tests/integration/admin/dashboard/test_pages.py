@@ -58,7 +58,7 @@ def text(response):
 def cells(rows):
     """The texts of a table, row by row."""
     return [
-        [unescape(cell) for cell in re.findall(r"<t[hd](?: scope=\"row\")?>(.*?)</t[hd]>", row)]
+        [unescape(cell.replace("<wbr>", "")) for cell in re.findall(r"<t[hd](?: scope=\"row\")?>(.*?)</t[hd]>", row)]
         for row in rows.splitlines()
     ]
 

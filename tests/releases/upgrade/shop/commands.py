@@ -5,6 +5,7 @@ from contextlib import ExitStack
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
+from io import StringIO
 from unittest.mock import patch
 from uuid import UUID
 
@@ -69,6 +70,16 @@ def release(key):
     except CommandError as error:
         return str(error)
     return None
+
+
+def command(arguments):
+    """Return what a subcommand of ``idempotency`` has printed."""
+    call_command("idempotency", *arguments, stdout=(output := StringIO()))
+    return output.getvalue()
+
+
+def statuses_of(key):
+    return sorted(IdempotencyKey.objects.filter(key=key).values_list("response_status", flat=True))
 
 
 def answer(derived_key):
@@ -201,6 +212,13 @@ def bury(key):
     record.delete()
 
 
+def expire(key):
+    """Saved as a fixture is, the record gets a partition for that day."""
+    record = IdempotencyKey.objects.get(key=key)
+    record.expires_at = now() - timedelta(days=40)
+    record.save_base(raw=True)
+
+
 def days_left(key):
     return round((IdempotencyKey.objects.get(key=key).expires_at - now()) / timedelta(days=1))
 
@@ -219,6 +237,12 @@ def request_line_of(key):
     """Only for today's code."""
     display = import_module("django_idempotency.investigation.display")
     return display.find_request_line(IdempotencyKey.objects.get(key=key))
+
+
+def headers_of(key):
+    """Only for today's code."""
+    records = import_module("tests.support.databases.records")
+    return dict(records.stored_response(IdempotencyKey.objects.get(key=key)).headers)
 
 
 def in_flight():

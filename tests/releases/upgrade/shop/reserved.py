@@ -8,6 +8,7 @@ from rest_framework.viewsets import GenericViewSet
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
+from django_idempotency.operations import operation
 
 from . import urls
 from .effects import note
@@ -16,6 +17,11 @@ from .operations import pay
 
 class Order(models.Model):  # noqa: DJ008 - nothing shows it
     version = models.PositiveIntegerField(default=1)
+
+
+@operation("shop.ship")
+def ship(op, *, order, intent):
+    return op.finish(lambda: {"parcel": note(intent, "run")})
 
 
 class Orders(IdempotencyMixin, PreconditionMixin, GenericViewSet):
@@ -27,6 +33,11 @@ class Orders(IdempotencyMixin, PreconditionMixin, GenericViewSet):
         self.get_object()
         answer = pay(intent=request.headers["Idempotency-Key"])
         return Response(answer.data, status=answer.status)
+
+    @action(detail=True, methods=["post"])
+    def ship(self, request, pk):
+        self.get_object()
+        return Response(ship(order=pk, intent=request.headers["Idempotency-Key"]).data, status=201)
 
 
 class Edits(IdempotencyMixin, PreconditionMixin, GenericViewSet):
