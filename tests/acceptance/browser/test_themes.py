@@ -95,7 +95,7 @@ def test_an_operator_filters_200_keys_and_resumes_them_with_one_reason(browser, 
     browser.open(LIST)
     filter_by(browser, theme, "state", "needs_review")
     filter_by(browser, theme, "cause", "code_changed")
-    cells = [browser.one(f"td.field-{name}").text for name in ("operation", "system_now", "cause_now")]
+    cells = [browser.one(f"td.field-{name}").text for name in ("operation_now", "system_now", "cause_now")]
     assert cells == ["shop.pay", "bank", "code has changed"]
 
     browser.one("#action-toggle").click()
