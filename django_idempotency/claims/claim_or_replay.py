@@ -61,7 +61,6 @@ lazy from ..operations.packing import unpack_by_operation
 lazy from ..operations.phased import PhasedClaim
 lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
-lazy from ..storage.mismatches import count_mismatch
 lazy from ..storage.schema import explain_schema, is_missing
 lazy from ..transactions.second_connection import NoSecondConnection, second_connection
 lazy from .at_most_once import AtMostOnceClaim
@@ -497,7 +496,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
 
 
 def _is_locked(record: Record) -> bool:
-    return record.sweeps <= -MOST_MISMATCHES  # See storage/mismatches.py.
+    return record.mismatches >= MOST_MISMATCHES
 
 
 def _count_mismatch(record: Record, attempt: Claim) -> None:
@@ -507,7 +506,7 @@ def _count_mismatch(record: Record, attempt: Claim) -> None:
     :raises InProgress: the record is gone, as when a correction has replaced it. A retry is compared with the new one.
     """
     attempt.transactions.open()
-    is_counted = count_mismatch(attempt.store.alias, record, MOST_MISMATCHES)
+    is_counted = attempt.store.count_mismatch(record, MOST_MISMATCHES)
     present = None if is_counted else attempt.store.find(record.id)
     attempt.transactions.isolate_hooks()
     attempt.transactions.commit()
