@@ -45,7 +45,7 @@ from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
 from ..storage.retention import coverage
-from ..transactions.connecting import repeat_if_broken
+from ..transactions.broken_connections import repeat_if_broken
 from ..transactions.errors import (
     find_first_failure,
     is_cut_short,

@@ -48,7 +48,8 @@ from ..storage.contents import write_request_line
 from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.standbys import primaries, require_replicated
-from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections, replaced_connection
+from ..transactions.broken_connections import drop_after, drop_if_read_only, drop_lost_connections
+from ..transactions.connecting import replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_blocking, is_used

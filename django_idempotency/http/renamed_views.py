@@ -34,8 +34,9 @@ from ..internals.django.testing import within_test_environment
 from ..models import IdempotencyKey, OutcomeCount
 from ..notices import log_once
 from ..storage.encryption import CannotDecrypt
+from ..transactions.background import background_connection, background_round
 from ..transactions.before_claim import as_plain_read
-from ..transactions.connecting import background_connection, background_round, replaced_connection
+from ..transactions.connecting import replaced_connection
 from ..transactions.own_sql import time_limit
 from .layers import dotted_path, own_attribute
 lazy from ..storage.dialects import Now

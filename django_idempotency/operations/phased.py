@@ -42,7 +42,7 @@ from ..storage import backlog
 from ..storage.contents import ProgressColumns, write_progress
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
-from ..transactions.connecting import repeat_if_broken
+from ..transactions.broken_connections import repeat_if_broken
 from ..transactions.ending import not_left_open, require_commit
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
