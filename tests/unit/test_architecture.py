@@ -11,6 +11,7 @@ from tests.support.repository.releases import ROOT
 pytestmark = pytest.mark.wide
 
 PAGE = (ROOT / "docs/explanation/architecture.md").read_text(encoding="utf-8")
+COLUMNS = (ROOT / "django_idempotency/columns.md").read_text(encoding="utf-8")
 
 
 def defines(file, name):
@@ -26,18 +27,27 @@ def name_of(node):
     return node.name if isinstance(node, ast.FunctionDef) else None
 
 
-def find_named_code():
+def find_named_code(page):
     """Read each "`one`, `two` and `three` in `file`", also across lines."""
-    text = " ".join(PAGE.split())
+    text = " ".join(page.split())
     for names, file in re.findall(r"((?:`\w+`(?:, | and )?)+) in `([\w/]+\.(?:py|sql))`", text):
         for name in re.findall(r"\w+(?=`)", names):
             yield file, name
 
 
-def test_the_functions_that_the_page_names_exist():
-    functions = set(find_named_code())
+@pytest.mark.parametrize("page", [PAGE, COLUMNS], ids=["architecture", "columns"])
+def test_the_functions_that_the_page_names_exist(page):
+    functions = set(find_named_code(page))
     assert functions
     assert [function for function in functions if not defines(*function)] == []
+
+
+def test_the_table_of_columns_lists_each_note():
+    sources = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "django_idempotency").rglob("*.py"))
+    definitions = "".join(re.findall(r'^[A-Z_, ]+ = \(?":.*', sources, re.MULTILINE))
+    notes = re.findall(r'"(:[a-z-]+)"', definitions)
+    assert ":packed" in notes
+    assert [note for note in notes if f"`{note}`" not in COLUMNS] == []
 
 
 def test_the_tests_that_the_page_names_exist():
