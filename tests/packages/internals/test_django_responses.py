@@ -12,8 +12,8 @@ from rest_framework.serializers import Serializer
 
 from django_idempotency.internals.django.responses import (
     closers_of,
-    copy_marks,
-    find_marks,
+    copy_flags,
+    find_flags,
     find_used_nonce,
     has_been_validated,
     list_headers,
@@ -22,9 +22,9 @@ from django_idempotency.internals.django.responses import (
 )
 
 
-def test_the_mark_of_a_decorator_is_copied_without_the_content(rf):
+def test_the_flag_of_a_decorator_is_copied_without_the_content(rf):
     target = HttpResponse("new")
-    copy_marks(xframe_options_exempt(lambda request: HttpResponse("old"))(rf.get("/")), target)
+    copy_flags(xframe_options_exempt(lambda request: HttpResponse("old"))(rf.get("/")), target)
     assert (target.xframe_options_exempt, target.content) == (True, b"new")
 
 
@@ -61,7 +61,7 @@ def test_the_middleware_sends_the_nonce_that_was_set(rf):
 
     response = ContentSecurityPolicyMiddleware(view)(rf.get("/"))
     assert response[CSP.HEADER_ENFORCE] == "script-src 'nonce-abc'"
-    assert list(find_marks(response).values()) == [{"script-src": [CSP.NONCE]}]
+    assert list(find_flags(response).values()) == [{"script-src": [CSP.NONCE]}]
 
 
 def test_the_headers_of_a_response_are_listed_as_its_items():

@@ -1,10 +1,10 @@
 """Record what a view tells a middleware besides its headers, so that the middleware treats a replay in the same way.
 
-That is the marks that decorators such as ``csp_override`` put on a response, and the nonce of its page. A replay may
+That is the flags that decorators such as ``csp_override`` put on a response, and the nonce of its page. A replay may
 use that nonce again, because it is the same page, and goes to the same caller.
 
-A replay lacks any other attribute of the response, and a mark that JSON cannot express. The result of an operation is
-recorded before the view returns, so its replay has only the marks of decorators above ``idempotent_view``.
+A replay lacks any other attribute of the response, and a flag that JSON cannot express. The result of an operation is
+recorded before the view returns, so its replay has only the flags of decorators above ``idempotent_view``.
 """
 
 import json
@@ -13,16 +13,16 @@ from contextlib import suppress
 
 from django.http import HttpRequest, HttpResponseBase
 
-from ..internals.django.responses import find_marks, find_used_nonce, set_nonce
+from ..internals.django.responses import find_flags, find_used_nonce, set_nonce
 
-_MARK, _NONCE = ":mark", ":nonce"
+_FLAG, _NONCE = ":mark", ":nonce"
 
 
-def note_marks(request: HttpRequest, response: HttpResponseBase) -> Iterator[tuple[str, str]]:
+def note_flags(request: HttpRequest, response: HttpResponseBase) -> Iterator[tuple[str, str]]:
     """Yield the notes to record. Call it after a stream has been read, which may be the first to use the nonce."""
-    for name, value in find_marks(response).items():
+    for name, value in find_flags(response).items():
         with suppress(TypeError, ValueError):
-            yield _MARK, json.dumps({name: value}, default=_list_set)
+            yield _FLAG, json.dumps({name: value}, default=_list_set)
     if nonce := find_used_nonce(request):
         yield _NONCE, nonce
 
@@ -33,9 +33,9 @@ def _list_set(value: object) -> list[str]:
     return sorted(value)  # as Django does with the sources of a policy
 
 
-def restore_marks(request: HttpRequest, response: HttpResponseBase, headers: Sequence[tuple[str, str]]) -> None:
+def restore_flags(request: HttpRequest, response: HttpResponseBase, headers: Sequence[tuple[str, str]]) -> None:
     for name, value in headers:
-        if name == _MARK:
+        if name == _FLAG:
             vars(response).update(json.loads(value))
         elif name == _NONCE:
             set_nonce(request, value)
