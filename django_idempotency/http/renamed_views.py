@@ -26,7 +26,7 @@ from ..core.errors import StoreUnavailable
 from ..core.keys_and_ids import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.processes import per_process
-from ..core.request_outcomes import MARK, mark_of
+from ..core.request_outcomes import LABEL_PREFIX, label_project
 from ..core.scope import endpoint_of, is_of_function
 from ..core.threads import start_thread
 from ..internals.django.querysets import read_uncached
@@ -81,7 +81,7 @@ class _Names:
         endpoint = functions.Substr("scope", functions.StrIndex("scope", Value(" ")) + 1)
         unfinished = IdempotencyKey.objects.using(self._alias).filter(state="in_flight")
         counts = OutcomeCount.objects.using(current().DATABASES[0]).filter(
-            Q(outcome="new") | Q(outcome__startswith=MARK), minute__gt=timezone.now() - current().MAX_RETENTION
+            Q(outcome="new") | Q(outcome__startswith=LABEL_PREFIX), minute__gt=timezone.now() - current().MAX_RETENTION
         )
         found = [_read(unfinished.values_list(endpoint, Value("new")))]
         if current().COUNTS:
@@ -109,10 +109,10 @@ def _read(query: QuerySet[Any, Any]) -> list[tuple[str, str]] | None:
 
 
 def _find_foreign(rows: list[tuple[str, str]]) -> set[str]:
-    """Return the names that have a mark, but none of this project. Formats up to 9 have no marks."""
-    own_mark = mark_of(getattr(settings, "ROOT_URLCONF", None))
-    marked = {name for name, outcome in rows if outcome.startswith(MARK)}
-    return marked - {name for name, outcome in rows if outcome == own_mark}
+    """Return the names that have a label, but none of this project. Formats up to 9 have no labels."""
+    own_label = label_project(getattr(settings, "ROOT_URLCONF", None))
+    labelled = {name for name, outcome in rows if outcome.startswith(LABEL_PREFIX)}
+    return labelled - {name for name, outcome in rows if outcome == own_label}
 
 
 def _is_in_memory(alias: str) -> bool:
