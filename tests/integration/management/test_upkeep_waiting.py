@@ -83,7 +83,7 @@ def make_slow_to_scan(lab, seconds):
         "CREATE OPERATOR <> (LEFTARG = slow, RIGHTARG = slow, FUNCTION = differ)",
         f"CREATE TABLE {name} AS SELECT 'sealed'::slow AS state, now() - interval '2 days' AS expires_at",
     )
-    removal.mark(connections[lab.aliases[0]], name)
+    removal.announce_removal(connections[lab.aliases[0]], name)
     return name
 
 

@@ -128,7 +128,7 @@ def test_every_partition_is_known_by_its_mark_and_has_what_its_parent_demands(la
     )
     assert len(found) >= 10
     for comment, attached, (bounds, check, key) in found:
-        assert (comment, attached, key) == (partitions.MARK, True, "PRIMARY KEY (id)")
+        assert (comment, attached, key) == (partitions.OWN_COMMENT, True, "PRIMARY KEY (id)")
         assert "in_flight" in check
         assert "expires_at <" in bounds
 

@@ -77,7 +77,7 @@ def detach_and_stop_half_way(lab, name):
 
 def mark_as_leaving(lab, name):
     with own_connection(lab.aliases[0]) as connection:
-        removal.mark(connection, name)
+        removal.announce_removal(connection, name)
 
 
 # --- what goes ---
@@ -153,8 +153,8 @@ def test_partitions_of_another_release_are_known_by_their_bounds_and_their_mark(
         f" FOR VALUES FROM ('{past(3).lower.isoformat()}') TO ('{(past(3).lower + DAY / 7).isoformat()}')",
         f"CREATE TABLE {long} PARTITION OF idempotency_key_sealed (PRIMARY KEY (id))"
         f" FOR VALUES FROM ('{past(30).lower.isoformat()}') TO ('{past(20).upper.isoformat()}')",
-        f"COMMENT ON TABLE \"{odd}\" IS '{partitions.MARK}'",
-        f"COMMENT ON TABLE {long} IS '{partitions.MARK}'",
+        f"COMMENT ON TABLE \"{odd}\" IS '{partitions.OWN_COMMENT}'",
+        f"COMMENT ON TABLE {long} IS '{partitions.OWN_COMMENT}'",
     )
     assert set(fates(lab).values()) == {PruneOutcome.DROPPED}
     assert lab.ask("SELECT count(*) FROM pg_class WHERE relname IN (%s, %s)", odd, long) == 0
@@ -178,7 +178,7 @@ def test_a_partition_without_a_beginning_goes_after_its_end(lab, beginning):
     lab.do(
         "CREATE TABLE since_ever PARTITION OF idempotency_key_sealed (PRIMARY KEY (id))"
         f" FOR VALUES FROM ({beginning}) TO ('{past(30).lower.isoformat()}')",
-        f"COMMENT ON TABLE since_ever IS '{partitions.MARK}'",
+        f"COMMENT ON TABLE since_ever IS '{partitions.OWN_COMMENT}'",
     )
     assert fates(lab) == {f"{lab.schema}.since_ever": PruneOutcome.DROPPED}
 
@@ -221,7 +221,7 @@ def test_the_bounds_prove_that_nothing_is_unexpired_without_reading_it(lab):
     before = lab.ask(scans, name)
     with own_connection(lab.aliases[0]) as connection:
         assert not removal.holds_unexpired(connection, name)
-        removal.mark(connection, name)
+        removal.announce_removal(connection, name)
         removal.detach(connection, name, seconds=PATIENT)
         assert not removal.holds_unexpired(connection, name)
         with connection.cursor() as cursor:
