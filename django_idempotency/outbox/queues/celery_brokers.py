@@ -75,8 +75,8 @@ def publish_once(app: Celery, publications: list[dict[str, Any]], producers: Pro
             publish(app, events, producers)
 
 
-def publish_copy(app: Celery, publication: dict[str, Any], mark: str, producers: Producers) -> None:
-    publish(app, [celery_messages.mark_as_copy(publication, mark)], producers)
+def publish_copy(app: Celery, publication: dict[str, Any], expected_at: str, producers: Producers) -> None:
+    publish(app, [celery_messages.mark_as_copy(publication, expected_at)], producers)
 
 
 def require_short_queue(app: Celery, publication: dict[str, Any], _producers: Producers) -> None:

@@ -109,8 +109,8 @@ def mark_as_kept(publication: Publication, staged_id: str) -> Publication:
     return publication | {"headers": {**publication["headers"], KEPT_HEADER: {staged_id: publication["captured_at"]}}}
 
 
-def mark_as_copy(publication: Publication, mark: str) -> Publication:
-    return publication | {"headers": {**publication["headers"], COPY_HEADER: mark}}
+def mark_as_copy(publication: Publication, expected_at: str) -> Publication:
+    return publication | {"headers": {**publication["headers"], COPY_HEADER: expected_at}}
 
 
 def detach_from_row(headers: dict[str, Any]) -> dict[str, Any]:
