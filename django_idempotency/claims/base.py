@@ -56,7 +56,7 @@ from ..transactions.errors import (
     sqlstate,
     transient_cause,
 )
-from ..transactions.guards import ConnectionGuards
+from ..transactions.precautions import Precautions
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
@@ -186,7 +186,7 @@ class Claim:
         self.outer: Claim | None = None
         """The claim of the view or the function that has called this one."""
         self.health = TransactionHealth()
-        self.guards = ConnectionGuards(self.connection, transactions, row.scope)
+        self.precautions = Precautions(self.connection, transactions, row.scope)
         self.handled_by_caller = sys.exc_info()[1]
 
     # Each mode defines these.
@@ -279,7 +279,7 @@ class Claim:
     def move_to(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions) -> None:
         """Go on with the request's own connection, after claiming on another one."""
         self.connection, self.transactions = connection, transactions
-        self.guards = ConnectionGuards(connection, transactions, self.row.scope)
+        self.precautions = Precautions(connection, transactions, self.row.scope)
 
     def close_generators(self, error: BaseException | None) -> None:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
@@ -299,7 +299,7 @@ class Claim:
         shield_coroutines()
         self.begin()
         if self.wraps_handler:
-            self.guards.keep_locks()
+            self.precautions.keep_locks()
         self._arrival = arrival
 
     @property
@@ -323,7 +323,7 @@ class Claim:
             else:
                 self.transactions.roll_back()
         finally:
-            self.guards.remove(has_failed=True)
+            self.precautions.remove(has_failed=True)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Seal the response or release the key, and commit.
@@ -411,7 +411,7 @@ class Claim:
         """
         raised = None
         try:
-            self.guards.prepare_end()
+            self.precautions.prepare_end()
             return how()
         except BaseException as error:
             self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
@@ -428,9 +428,9 @@ class Claim:
             if self.writes:
                 self.writes.stop()
             failure = self.ended or raised
-            self.guards.remove(has_failed=bool(failure))
+            self.precautions.remove(has_failed=bool(failure))
             if failure:
-                self.guards.repeat_resets()
+                self.precautions.repeat_resets()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if failure:

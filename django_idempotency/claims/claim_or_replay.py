@@ -126,7 +126,7 @@ def _claim_key_on(
     attempt.precondition = corrections.read_precondition(request)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
-        attempt.guards.prevent_reconnects()
+        attempt.precautions.prevent_reconnects()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request, wait)
@@ -154,7 +154,7 @@ def _claim_key_on(
         raise
     if replay is None:
         return attempt
-    attempt.guards.remove(has_failed=False)
+    attempt.precautions.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay

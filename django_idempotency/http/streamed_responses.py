@@ -55,7 +55,7 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     if has_events(response) or monotonic() - began > _SLOW:
         warn(_HELD_BACK)
     if recorded.body is None:  # The rest is sent after the COMMIT, which would close a cursor that it reads from.
-        claim.guards.patches.save_remaining_rows()
+        claim.precautions.patches.save_remaining_rows()
     return recorded
 
 

@@ -359,7 +359,7 @@ class PhasedClaim(Claim):
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
         finally:
-            self.guards.send_postponed_unlocks()  # The operation may catch the error, and go on with a slow call.
+            self.precautions.send_postponed_unlocks()  # The operation may catch the error, and go on with a slow call.
             self._has_lost_connection |= _was_replaced(driver, connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:

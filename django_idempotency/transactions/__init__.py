@@ -1,1 +1,1 @@
-"""Guard Django's transactions and connections: a claim must commit with the writes of its view, or not at all."""
+"""Watch Django's transactions and connections: a claim must commit with the writes of its view, or not at all."""

@@ -3,7 +3,7 @@
 A view that would run in autocommit without a key runs in a transaction with one, except in AT_MOST_ONCE mode. Four
 things could then go wrong: a reconnect would lose its writes, a write that fails would take the others with it, an
 advisory lock would be released before they commit, and a rollback would undo a ``RESET`` of its tenant.
-``ConnectionGuards`` installs a guard against each, and the claim calls it at each stage.
+``Precautions`` prevents each of them, and the claim calls it at each stage.
 """
 
 import os
@@ -24,8 +24,8 @@ from .writes import Writes
 lazy from .resets import Resets
 
 
-class ConnectionGuards:
-    """The guards of one claim, on the connection of its key and on those of its other transactions."""
+class Precautions:
+    """The precautions of one claim, on the connection of its key and on those of its other transactions."""
 
     has_contained_failures = False
     """Whether no failed statement has taken other writes with it. That is known after ``prepare_end``."""
