@@ -232,7 +232,7 @@ def test_a_held_task_is_sent_once_by_the_other_side_and_never_if_it_is_in_doubt(
     assert sweeper.ask("send_tasks") == {"sent": [f"[['{sides.key}'], {{'amount': 1}}]"], "kept": 1}
     assert holder.ask("send_tasks") == {"sent": [], "kept": 1}
     (scope,) = sides.new.ask("read_scopes_of_tasks")
-    assert scope is None if first == "old" else scope.endswith("_write_and_delay:RUN")
+    assert scope.endswith("_write_and_delay:RUN")
     holder.ask("discard_tasks")
 
 
