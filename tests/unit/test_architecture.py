@@ -24,7 +24,7 @@ def defines(file, name):
 def name_of(node):
     if isinstance(node, ast.Assign):
         return ast.unparse(node.targets[0])
-    return node.name if isinstance(node, ast.FunctionDef) else None
+    return node.name if isinstance(node, ast.FunctionDef | ast.ClassDef) else None
 
 
 def find_named_code(page):
