@@ -365,7 +365,7 @@ def test_a_partition_is_dropped_though_another_pruner_gives_up_before_it_is_deta
         detaching = crowd.start(detach)
         lab.until_waiting()
         with own_connection(lab.aliases[0]) as another:
-            removal._unmark_attached(another, name)
+            removal._withdraw_removal(another, name)
     detaching.result(PATIENT)
     assert fates(lab) == {name: PruneOutcome.DROPPED}
 
@@ -571,7 +571,7 @@ def test_a_session_that_is_cut_at_any_step_leaves_what_the_next_run_ends(lab, mo
 
         return cut
 
-    for step in ("mark", "detach", "drop"):
+    for step in ("announce_removal", "detach", "drop"):
         names = make_past(lab, 5, 2)
         with monkeypatch.context() as patched:
             patched.setattr(removal, step, cutting(getattr(removal, step)))
