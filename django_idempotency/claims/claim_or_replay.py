@@ -48,7 +48,8 @@ from ..storage.contents import write_request_line
 from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.standbys import primaries, require_replicated
-from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections, replaced_connection
+from ..transactions.broken_connections import drop_after, drop_if_read_only, drop_lost_connections
+from ..transactions.connecting import replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_blocking, is_used
@@ -61,7 +62,6 @@ lazy from ..operations.packing import unpack_by_operation
 lazy from ..operations.phased import PhasedClaim
 lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
-lazy from ..storage.mismatches import count_mismatch
 lazy from ..storage.schema import explain_schema, is_missing
 lazy from ..transactions.second_connection import NoSecondConnection, second_connection, suspended_connection
 lazy from .at_most_once import AtMostOnceClaim
@@ -126,7 +126,7 @@ def _claim_key_on(
     attempt.precondition = corrections.read_precondition(request)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
-        attempt.guards.prevent_reconnects()
+        attempt.precautions.prevent_reconnects()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request, wait)
@@ -154,7 +154,7 @@ def _claim_key_on(
         raise
     if replay is None:
         return attempt
-    attempt.guards.remove(has_failed=False)
+    attempt.precautions.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
@@ -499,7 +499,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
 
 
 def _is_locked(record: Record) -> bool:
-    return record.sweeps <= -MOST_MISMATCHES  # See storage/mismatches.py.
+    return record.mismatches >= MOST_MISMATCHES
 
 
 def _count_mismatch(record: Record, attempt: Claim) -> None:
@@ -509,7 +509,7 @@ def _count_mismatch(record: Record, attempt: Claim) -> None:
     :raises InProgress: the record is gone, as when a correction has replaced it. A retry is compared with the new one.
     """
     attempt.transactions.open()
-    is_counted = count_mismatch(attempt.store.alias, record, MOST_MISMATCHES)
+    is_counted = attempt.store.count_mismatch(record, MOST_MISMATCHES)
     present = None if is_counted else attempt.store.find(record.id)
     attempt.transactions.isolate_hooks()
     attempt.transactions.commit()
