@@ -16,7 +16,7 @@ from ..http.validation import find_inherited
 
 
 class Mark:
-    """The attribute that ``@idempotent`` sets on a handler. Marks are compared by identity, not by policy."""
+    """Marks are compared by identity, so two handlers with equal policies have different marks."""
 
     def __init__(self, policy: IdempotencyPolicy) -> None:
         self.policy = policy
@@ -24,7 +24,7 @@ class Mark:
     def override(self, base: IdempotencyPolicy | None) -> IdempotencyPolicy:
         """Return the policy of the view with the fields that the mark sets.
 
-        Unless the mark names HTTP methods, it covers each unsafe one. A view with ``verify`` keeps its own.
+        Unless the mark names HTTP methods, it covers all unsafe ones, or only the view's if the view has ``verify``.
         """
         base = base or _NO_POLICY
         overridden: IdempotencyPolicy | None = base.derived.get(self)
@@ -75,10 +75,7 @@ def find_marks(cls: type, name: str) -> tuple[Mark, ...]:
 
 
 def require_mark_applied(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:
-    """Check, before the handler runs, that the mixin has applied its mark to this request.
-
-    :raises ImproperlyConfigured: it has not, so the handler would run unprotected.
-    """
+    """Check, before the handler runs, that the mixin has applied the handler's mark to this request."""
     if any(isinstance(argument, Request) and mark in getattr(argument, APPLIED_MARKS, ()) for argument in arguments):
         return
     raise ImproperlyConfigured(
