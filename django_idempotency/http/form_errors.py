@@ -1,6 +1,6 @@
-"""Find the errors of the forms on a page, because its status does not show them.
+"""Find the errors of the forms on a page, because the page's status does not show them.
 
-They are found in the context of its template before the rendering, which validates even forms that the view ignores.
+The template's context is searched before the rendering, because rendering validates even forms that the view ignores.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -22,13 +22,13 @@ def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> li
     if not isinstance(response, HttpResponse) or response.status_code not in (200, 422):
         return []
     renderer = getattr(response, "accepted_renderer", None)
-    # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
+    # Do not test for text/html. The browsable API has that type too, and its data may list errors after a success.
     is_drf_page = getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context")
     context = getattr(response, "data" if is_drf_page else "context_data", None)
     if context is not None or not getattr(response, "is_rendered", True):
         return [*_search_context(request, context)]
     for text, have_errors in claim.form_pages:
-        if text.encode(response.charset, "replace") == response.content:  # Another text may be that of a mail.
+        if text.encode(response.charset, "replace") == response.content:  # The view may also have rendered a mail.
             return have_errors
     return []
 
@@ -64,7 +64,7 @@ def _search_context(request: HttpRequest, context: object) -> Iterator[bool]:
                 yield bool(form)
             elif _is_validated(form, request) and not _is_deleted(form):
                 yield _has_errors(form, request)
-                # A form for one row of a file is not all of the request. The view may have saved the other rows.
+                # A form with other data may check one row of an uploaded file. The view may have saved the other rows.
                 if _is_a(BaseForm, form) and not _is_a(QueryDict, form.data):
                     yield False
 
@@ -87,8 +87,8 @@ def _members(value: Any) -> Iterable[Any]:
 def _is_validated(value: Any, request: HttpRequest) -> bool:
     """Return ``True`` for a form or a serializer that the view has read from the body and validated.
 
-    The errors of others say nothing about this request. A search form reads the query string. A form that was left
-    empty has errors only because its template asks for them.
+    The errors of other forms say nothing about this request. For example, a search form reads the query string, and a
+    form that the view has not validated gets errors only because its template asks for them.
     """
     if _is_a((BaseForm, BaseFormSet), value):
         data = value.data if value.is_bound else None

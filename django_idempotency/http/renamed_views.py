@@ -1,8 +1,8 @@
 """Find the record of a retry whose view has been renamed or moved since its first attempt.
 
-It searches under names that have recent counts or an unfinished record, but no view in this code. Usually none exist.
-It skips the names that only projects with another ``ROOT_URLCONF`` have counted.
-A record under such a name is this request's if caller, key and fingerprint, which has method and path, are the same.
+A *former name* is an endpoint that has recent rows in ``OutcomeCount`` or an unfinished record, but no view in this
+code. Usually there is none. An endpoint that only projects with another ``ROOT_URLCONF`` have counted is left out.
+A record under a former name is this request's if caller, key and fingerprint, which has method and path, are the same.
 """
 
 import sys
@@ -43,7 +43,7 @@ lazy from ..storage.dialects import Now
 lazy from ..storage.presence import has_any_record
 lazy from ..urls.discovery.protections import list_routed_endpoints
 
-SECONDS_BETWEEN_LOOKS = 60.0  # During a deployment, the old workers go on counting.
+SECONDS_BETWEEN_LOOKS = 60.0  # The names are read again, because old workers still use theirs during a deployment.
 
 
 class _Names:
@@ -53,7 +53,7 @@ class _Names:
         self._alias = alias
         self._next_look = 0.0
         self._missing: set[str] | None = None
-        self.served: set[str] = set()  # No URLconf shows a name that get_idempotency_policy() chooses.
+        self.served: set[str] = set()  # This includes names from get_idempotency_policy(), which no URLconf shows.
 
     def list_vanished(self) -> set[str]:
         if self._missing is None:
@@ -65,7 +65,7 @@ class _Names:
         return (self._missing or set()) - self.served
 
     def _look_in_request(self) -> None:
-        """Behind a pooler, a thread could wait for the very connection that this request holds."""
+        """Read the names without a thread, which behind a pooler could wait for the connection of this request."""
         try:
             self._look()
         except Exception:  # noqa: BLE001 - The search for views touches the project's modules.
@@ -77,7 +77,7 @@ class _Names:
             self._look()
 
     def _look(self) -> None:
-        # A killed worker loses its last counts, and an unfinished record can outlive all of them.
+        # Counts are not enough: a killed worker loses its latest ones, and an unfinished record can outlive them all.
         endpoint = functions.Substr("scope", functions.StrIndex("scope", Value(" ")) + 1)
         unfinished = IdempotencyKey.objects.using(self._alias).filter(state="in_flight")
         counts = OutcomeCount.objects.using(current().DATABASES[0]).filter(
@@ -109,14 +109,14 @@ def _read(query: QuerySet[Any, Any]) -> list[tuple[str, str]] | None:
 
 
 def _find_foreign(rows: list[tuple[str, str]]) -> set[str]:
-    """Return the names that have a label, but none of this project. Formats up to 9 have no labels."""
+    """Return the endpoints that only other projects have labelled as theirs. Data of formats up to 9 has no labels."""
     own_label = label_project(getattr(settings, "ROOT_URLCONF", None))
     labelled = {name for name, outcome in rows if outcome.startswith(LABEL_PREFIX)}
     return labelled - {name for name, outcome in rows if outcome == own_label}
 
 
 def _is_in_memory(alias: str) -> bool:
-    """Such a database has no other worker, and another connection to it would find no tables."""
+    """An in-memory database needs no second look: it has no other worker, and a thread would find no tables in it."""
     connection: Any = connections[alias]
     return connection.vendor == "sqlite" and bool(connection.is_in_memory_db())
 
@@ -125,13 +125,13 @@ _names_by_alias = per_process(dict[str, _Names])
 
 
 def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedRequest:
-    """Return the request in the scope that has its record. While each name has its view, this sends no query."""
+    """Return the request with the scope that has its record. If there are no former names, this sends no query."""
     if within_test_environment():  # Tests create and drop tables, and another connection would block that.
         return keyed
     alias, known, endpoint = database_for(policy, keyed.scope), _names_by_alias(), endpoint_of(keyed.scope)
     names = known.get(alias) or known.setdefault(alias, _Names(alias))
     names.served.add(endpoint)
-    if policy.endpoint is not None:  # It may be chosen for each request, so its siblings look like former names.
+    if policy.endpoint is not None:  # A view may choose among several names. The others would look like former ones.
         return keyed
     principal, method = keyed.scope.removesuffix(endpoint), endpoint[endpoint.rindex(":") :]
     former = [record_id(principal + each, keyed.key) for each in names.list_vanished() if each.endswith(method)]
@@ -143,7 +143,7 @@ def under_former_name(keyed: KeyedRequest, policy: ResolvedPolicy) -> KeyedReque
     if any(scope == keyed.scope for scope, *_ in found):
         return keyed
     for scope, scheme, recorded in found:
-        with suppress(CannotDecrypt, StoreUnavailable):  # Nothing shows then that the record is of this view.
+        with suppress(CannotDecrypt, StoreUnavailable):  # A record that cannot be compared may be another view's.
             if has_fingerprint(keyed, scheme, bytes(recorded), policy.fingerprint):
                 return replace(keyed, scope=scope)
     return keyed
@@ -162,6 +162,6 @@ def _lacks_view(endpoint: str) -> bool:
 
 
 def _without_routed(endpoints: set[str]) -> set[str]:
-    """Leave out the names that only look like a lost path, such as those of the admin, or of the option endpoint."""
+    """Leave out endpoints that the URLconf serves under a name that is no view's path, such as the admin's."""
     routed = list_routed_endpoints() if endpoints else ()
     return {each for each in endpoints if unquote(each) not in routed}

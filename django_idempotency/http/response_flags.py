@@ -1,7 +1,7 @@
 """Record what a view tells a middleware besides its headers, so that the middleware treats a replay in the same way.
 
-That is the flags that decorators such as ``csp_override`` put on a response, and the nonce of its page. A replay may
-use that nonce again, because it is the same page, and goes to the same caller.
+Two things are recorded: the *flags*, which are attributes that decorators such as ``csp_override`` put on a response,
+and the page's CSP nonce. A replay may use that nonce again, because it is the same page, and goes to the same caller.
 
 A replay lacks any other attribute of the response, and a flag that JSON cannot express. The result of an operation is
 recorded before the view returns, so its replay has only the flags of decorators above ``idempotent_view``.
@@ -19,7 +19,7 @@ _FLAG, _NONCE = ":mark", ":nonce"
 
 
 def note_flags(request: HttpRequest, response: HttpResponseBase) -> Iterator[tuple[str, str]]:
-    """Yield the notes to record. Call it after a stream has been read, which may be the first to use the nonce."""
+    """Yield pseudo-headers to record. Call this after reading a streamed response, which may first use the nonce."""
     for name, value in find_flags(response).items():
         with suppress(TypeError, ValueError):
             yield _FLAG, json.dumps({name: value}, default=_list_set)
@@ -30,7 +30,7 @@ def note_flags(request: HttpRequest, response: HttpResponseBase) -> Iterator[tup
 def _list_set(value: object) -> list[str]:
     if not isinstance(value, set):
         raise TypeError("not JSON")
-    return sorted(value)  # as Django does with the sources of a policy
+    return sorted(value)  # Django also sorts a set of sources in a Content Security Policy.
 
 
 def restore_flags(request: HttpRequest, response: HttpResponseBase, headers: Sequence[tuple[str, str]]) -> None:

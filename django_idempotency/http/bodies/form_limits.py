@@ -1,4 +1,4 @@
-"""Apply Django's limits to a query, and to a form while it arrives. The view would do so only after we read them."""
+"""Apply Django's size limits to a query string or a form, because the package reads these before Django checks them."""
 
 import re
 from collections.abc import Callable
@@ -16,7 +16,6 @@ from ...internals.django.plain_files import boundary_of
 from ...keys import SkippingHandler
 
 FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
-"""Django answers each of these with 400."""
 
 _CHUNK = 64 * 1024
 _REFUSED = "_idempotency_refused_query"
@@ -27,7 +26,7 @@ _BEGINNING_OF_FORM = re.compile(rb"(?![\[{])[!-~]+")
 
 
 def refuse_large_query(request: HttpRequest) -> None:
-    """Raise Django's error if the query has too many fields. As for a form, a second attempt to read it goes on."""
+    """Refuse too many fields only once, because a retry that has a record is read a second time, and must pass."""
     limit = settings.DATA_UPLOAD_MAX_NUMBER_FIELDS
     if limit is None or request.META.get("QUERY_STRING", "").count("&") < limit or _REFUSED in vars(request):
         return
@@ -43,8 +42,9 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
     if request.content_type == FORM and _BEGINNING_OF_FORM.fullmatch(read(_CHUNK)):
         raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
     if request.content_type == MULTIPART and not has_own_parser(request):  # Another parser may have other limits.
-        parts: Any = LimitedParts(request, read, times=2)  # Twice the limit, so that Django's own count ends first.
-        # What cannot be parsed is left to the view. The client's charset could be one that takes seconds to decode.
+        # Allow twice as many parts, so that Django's own error for too many fields or files is raised first.
+        parts: Any = LimitedParts(request, read, times=2)
+        # A parse error is left to the view. UTF-8 is used because the client's charset could take seconds to decode.
         with suppress(MultiPartParserError, LookupError, TypeError):
             MultiPartParser(request.META, parts, [SkippingHandler()], "utf-8").parse()
 
@@ -54,7 +54,7 @@ def has_own_parser(request: HttpRequest) -> bool:
 
 
 class LimitedParts:
-    """The stream for the multipart parser. It fails after too many parts, since Django does not count unnamed files."""
+    """A stream that fails after too many parts, because Django's parser does not count files without a field name."""
 
     def __init__(self, request: HttpRequest, read: Callable[[int], bytes], *, times: int = 1) -> None:
         self._read = read

@@ -1,6 +1,6 @@
-"""Notice that a part of a body is missing. Some servers end it without an error if the connection breaks.
+"""Detect a truncated body. If the connection breaks, some servers end the body early, and raise no error.
 
-Django takes that part for the whole. Only its stream knows how many bytes have come.
+Django then treats the body as complete. Only the request's stream knows how many bytes have arrived.
 """
 
 import io
@@ -22,7 +22,7 @@ from ...internals.django.requests import is_parsed_from_stream
 BROKEN_OFF = "the connection ended before it was complete"
 
 _MOST_BUFFERED = 256 * 1024
-"""After a connection was reset, a server such as gunicorn still returns the bytes in its buffer."""
+"""How far to read in search of a body's end. After a reset, a server such as gunicorn still returns buffered bytes."""
 
 
 def has_broken_off(request: HttpRequest) -> bool:
@@ -36,9 +36,9 @@ def has_broken_off(request: HttpRequest) -> bool:
 
 
 def refuse_partial_form(request: HttpRequest) -> None:
-    """:raises MalformedBody: Django has read a form, and has taken a part for the whole."""
+    """:raises MalformedBody: Django has already read a form without noticing that it was truncated."""
     if getattr(request, "_body", None) is not None:
-        # An unpacked form can be shorter than Content-Length.
+        # A form that a middleware has decompressed can be shorter than Content-Length.
         is_plain_form = request.content_type in (FORM, MULTIPART) and "HTTP_CONTENT_ENCODING" not in request.META
         is_partial = is_plain_form and is_cut_off(request)
     else:
@@ -51,10 +51,10 @@ def is_cut_off(request: HttpRequest) -> bool:
     """Return whether ``request.body`` has only a part of what the client wanted to send."""
     stream: Any = getattr(request, "_stream", None)
     length = read_length(request) or 0
-    # A middleware that has unpacked the body may have put its length there.
+    # A middleware that has decompressed request.body may have set Content-Length to the new length.
     if not isinstance(stream, io.BytesIO) or len(stream.getvalue()) >= length or len(request.body) == length:
         return False
-    # A middleware may have replaced the stream too, and left the length. Most do so with JSON, which shows its end.
+    # A middleware may also replace the stream but not Content-Length, usually for JSON. JSON that parses is complete.
     if is_json(request.content_type or ""):
         with suppress(ValueError, RecursionError):
             json.loads(request.body)
@@ -63,16 +63,15 @@ def is_cut_off(request: HttpRequest) -> bool:
 
 
 def ends_early(request: HttpRequest, stream: object) -> bool:
-    """Return whether the stream ends before the body is complete. This may read on in it."""
+    """Return whether the stream ends before the body is complete. This may consume more of the stream."""
     if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
         return measure(stream) < find_least_length(request, stream)
-    # Not to its end: an upload handler may have refused the rest, which can be huge.
+    # Do not read the stream to its end, because an upload handler may have refused the rest, which can be huge.
     has_ended = _is_short_so_far(request, stream) and len(request.read(_MOST_BUFFERED)) < _MOST_BUFFERED
     return has_ended and _is_short_so_far(request, stream)
 
 
 def measure(file: IO[bytes]) -> int:
-    """Return the size of a file, and keep the position in it."""
     place = file.tell()
     file.seek(0, io.SEEK_END)
     size = file.tell()
@@ -90,7 +89,7 @@ def find_least_length(request: HttpRequest, stream: object) -> int:
     length = read_length(request) or 0
     limit = getattr(stream, "limit", None)
     if isinstance(limit, int) and limit <= length:
-        return limit  # A larger one may be only the most that the project allows.
+        return limit  # A limit above Content-Length may be just a cap that a middleware puts on all bodies.
     # Unpacked or decrypted bodies can be shorter than Content-Length. If gzip or JSON is cut off, it fails to parse.
     is_packed = isinstance(stream, GzipFile) or "HTTP_CONTENT_ENCODING" in request.META
     if is_packed or is_json(request.content_type or ""):

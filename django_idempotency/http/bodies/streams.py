@@ -5,7 +5,7 @@ Django has no public way to rewind the stream, and ``request.body`` would keep e
 read a file with a copy of the whole body. While ``request._read_started`` is set, Django refuses to read
 ``request.body`` from the stream, so rewinding resets that flag.
 
-``view_request`` is the request that the project's code gets. That of the REST framework may have a stream of its own.
+``view_request`` is the request that the project's code gets. If it is the REST framework's, it may have its own stream.
 """
 
 import io
@@ -37,7 +37,7 @@ _FILES = (io.BytesIO, SpooledTemporaryFile, io.BufferedRandom)
 
 
 class _SmallBody(io.BytesIO):
-    """The copy of a body that is known to be small. Any other BytesIO is what ``request.body`` has left."""
+    """The copy of a small body. Its class tells it from the plain BytesIO that ``request.body`` makes the stream."""
 
 
 class _LargeBody(SpooledTemporaryFile[bytes]):
@@ -45,7 +45,7 @@ class _LargeBody(SpooledTemporaryFile[bytes]):
 
     def rollover(self) -> None:
         super().rollover()
-        # In a request's cycle, the collector could meet the file before this object, and warn that it is open.
+        # A request is part of a reference cycle, so the garbage collector could free the file first, and warn of it.
         finalize(self, self._file.close)
 
     def __del__(self) -> None:
@@ -62,14 +62,14 @@ class _UnreadBody:
         self._request: Any = request
         self.source = source
         self.beginning: Any = None
-        """What was read of a form until it was refused. A second attempt to read it goes on from there."""
+        """The bytes that were copied before a form was refused as too large. A second read continues after them."""
 
     @cached_property
     def file(self) -> IO[bytes]:
         """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
         file = self._open_file() if self.beginning is None else self.beginning
         before = self._request._stream
-        self._request._stream = self.source  # The copy calls request.read(), which must not come back to this object.
+        self._request._stream = self.source  # _copy_to() calls request.read(), which must not come back to this object.
         was_started = getattr(self._request, "_read_started", False)
         try:
             self._copy_to(file)
@@ -83,13 +83,13 @@ class _UnreadBody:
             with suppress(OSError):
                 file.close()
             raise
-        # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
+        # Some views read wsgi.input themselves. Without a Content-Length, the copy is empty, so they need the original.
         if file.tell() and "wsgi.input" in self._request.META:
             self._request.META["wsgi.input"] = file
         file.seek(0)
         # A view may have put a wrapper around this object, such as to unpack gzip. It goes on reading through that.
         self._request._stream = file if before is self else before
-        # Code that reads the stream directly may put its bytes back. If they looked read, the view would get no data.
+        # Code that reads _stream directly may put the bytes back. If this flag stayed set, the view would get no data.
         self._request._read_started = was_started
         self._request.close = partial(_close_both, file, self._request.close)
         return file
@@ -116,7 +116,7 @@ class _UnreadBody:
                 raise UnreadablePostError("The connection ended before the body was complete.")  # noqa: TRY301
         except UnreadablePostError as error:
             if isinstance(self.source, LimitedStream):
-                self.source.close()  # as request.body would, which has_broken_off relies on
+                self.source.close()  # request.body closes the stream too, and has_broken_off() relies on that.
             raise without_arguments(error) from error.__cause__
         except OSError as error:  # Django would take it for a broken connection, and blame the client.
             raise RuntimeError("The body could not be kept in a temporary file.") from without_arguments(error)
@@ -156,14 +156,14 @@ def _is_started(request: HttpRequest) -> bool:
 
 
 def stop_buffering(request: HttpRequest) -> None:
-    """Give the stream of the server back if nothing has read it. A view without a claim may want only its beginning."""
+    """Put the server's stream back if it is unread, so that reading a few bytes does not copy the whole body."""
     stream = getattr(request, "_stream", None)
     if isinstance(stream, _UnreadBody) and stream.beginning is None:
         request._stream = stream.source
 
 
 def peek[T](request: Any, read: Callable[[IO[bytes]], T]) -> T | None:
-    """Call ``read`` with a file that has the whole body, and leave that to the view. None if the stream is consumed.
+    """Return ``read(file)`` for a file with the whole body, which stays readable. Return None if the body is consumed.
 
     :raises UnreadablePostError: a part of the body is missing.
     """
@@ -201,7 +201,7 @@ def _peek_behind_wrapper[T](kept: IO[bytes], read: Callable[[IO[bytes]], T]) -> 
 
 
 def _has_stand_in(request: HttpRequest) -> bool:
-    """Return ``True`` if a middleware has left a large ``request.body`` empty. The REST framework reads the stream."""
+    """Return whether a middleware has set ``request.body`` to ``b""``, although the stream still has the body."""
     stream = getattr(request, "_stream", None)
     is_kept = isinstance(stream, _SmallBody | SpooledTemporaryFile | io.BufferedRandom)
     if request._body or not read_length(request):
@@ -232,9 +232,9 @@ def call_and_rewind[T](request: HttpRequest, view_request: object, function: Cal
 def preserve_request(request: HttpRequest, view_request: object) -> Iterator[None]:
     """Let the code inside read the request. The view gets it as if nobody had, even if that code fails.
 
-    :param view_request: the request of another framework around ``request``, or None. It remembers what it has
-        parsed, and that nothing could be parsed.
-    :raises ValueError: the code inside has raised another exception than MalformedKey, and no part of the body is lost.
+    :param view_request: another framework's wrapper around ``request``, or None. It is restored too, because it caches
+        its parsed data, which is empty after a parse error.
+    :raises ValueError: this replaces any exception of the code inside, unless it is MalformedKey or the body is lost.
     """
     keep_readable(request)
     unread = vars(request).get("_stream")
@@ -246,7 +246,7 @@ def preserve_request(request: HttpRequest, view_request: object) -> Iterator[Non
         raise
     except Exception as error:
         if isinstance(unread, _UnreadBody) and vars(request)["_stream"] is unread.source:
-            raise  # The body could not be kept. The view would take the rest for the whole.
+            raise  # Copying the body has failed halfway, so the view would take the unread rest for the whole body.
         raise ValueError from error
     finally:
         # The first read has replaced the stream by a file with the whole body.
@@ -268,7 +268,7 @@ def _rewind(request: Any, *, is_parsed: bool) -> None:
                 "xml.sax does, and let it parse io.BytesIO(stream.read()) instead."
             )
         request._stream.seek(0)
-        # The REST framework must go on reading request.body, which a middleware may have replaced.
+        # The REST framework reads request.body, which a middleware may have replaced, only while this flag is set.
         request._read_started = is_parsed or hasattr(request, "_body")
 
 
@@ -299,9 +299,9 @@ class Bookmark:
                 self._in_streams.append((stream, stream.tell()))
 
     def restore(self) -> None:
-        for upload in find_uploads(self._request, self._view_request):  # The key may be the hash of a file.
+        for upload in find_uploads(self._request, self._view_request):  # A key function may have hashed a file.
             upload.seek(self._in_uploads.get(upload, 0))
         for stream, place in self._in_streams:
             if not stream.closed:
                 stream.seek(place)
-            self._request._read_started = True  # Otherwise, request.body would silently be the rest.
+            self._request._read_started = True  # The stream is partly read, so request.body must raise as usual.
