@@ -1,6 +1,6 @@
-"""The admin: keys, what a person can decide about them, and the dashboard. Django imports it for its registrations.
+"""The admin: records, what a person can decide about them, and the dashboard.
 
-Every worker does so, though few serve a page. So what only a page needs is imported lazily.
+Django imports this package in every worker, though few serve its pages. So what only a page needs is imported lazily.
 """
 
 from importlib import import_module
@@ -9,4 +9,4 @@ from .model_admin import IdempotentModelAdmin
 
 __all__ = ["IdempotentModelAdmin"]
 
-import_module(".key_admin", __name__)  # Under -X lazy_imports=all, a statement whose name nobody uses does nothing.
+import_module(".key_admin", __name__)  # Registers the admin. Under -X lazy_imports=all, "import" would not do so.
