@@ -13,7 +13,7 @@ from ..core.threads import start_thread
 
 def shield_coroutines() -> None:
     """Let what this thread awaits by ``async_to_sync()`` run to its end, even if the client of the request hangs up."""
-    # asgiref cancels the tasks in this list, and has no switch for that. It sets a new one with each call in a thread.
+    # asgiref cancels the tasks in task_context, and has no switch for that. Each sync_to_async() call sets a new list.
     SyncToAsync.threadlocal.task_context = None
 
 
@@ -23,14 +23,17 @@ def find_waiting_thread() -> Executor | None:
 
 
 def build_context(values: dict[ContextVar[object], object]) -> Context:
-    """Return a context for this thread. In a plain copy, only the first thread could read an ``asgiref.Local``."""
+    """Return a context for this thread. In a plain copy, an ``asgiref.Local`` shows only in the thread that set it."""
     context = Context()
     context.run(_restore_context, values)  # type: ignore[arg-type]
     return context
 
 
 def call_with_daemon_loop(function: Callable[..., object], *args: object) -> None:
-    """Give ``async_to_sync()`` an event loop in a daemon. If its own one hung, the process could not exit."""
+    """Call ``function``, and let any ``async_to_sync()`` in it use an event loop in a daemon thread.
+
+    asgiref's own loop runs in an ordinary thread, so a coroutine that hangs there would keep the process from exiting.
+    """
     loop, of_thread = asyncio.new_event_loop(), SyncToAsync.threadlocal
     thread = start_thread("loop", loop.run_forever)
     of_thread.main_event_loop, of_thread.main_event_loop_pid = loop, os.getpid()

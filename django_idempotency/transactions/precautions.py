@@ -1,9 +1,9 @@
 """Keep the transactions of a claim from changing what the project's own code does with its connections.
 
 A view that would run in autocommit without a key runs in a transaction with one, except in AT_MOST_ONCE mode. Four
-things could then go wrong: a reconnect would lose its writes, a write that fails would take the others with it, an
-advisory lock would be released before they commit, and a rollback would undo a ``RESET`` of its tenant.
-``Precautions`` prevents each of them, and the claim calls it at each stage.
+things could then go wrong: a reconnect would lose the view's writes, one failed write would undo the others, an
+advisory lock would be released before the writes commit, and a rollback would undo the ``RESET`` of a tenant.
+``Precautions`` prevents all four. Below, the *handler* is the protected view method or function.
 """
 
 import os
@@ -28,7 +28,7 @@ class Precautions:
     """The precautions of one claim, on the connection of its key and on those of its other transactions."""
 
     has_contained_failures = False
-    """Whether no failed statement has taken other writes with it. That is known after ``prepare_end``."""
+    """Whether no failed statement has undone other writes too. This is known only after ``prepare_end``."""
 
     def __init__(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions, scope: str) -> None:
         self._connection = connection
@@ -40,31 +40,28 @@ class Precautions:
         self._autocommit: LikeAutocommit | None = None
 
     def prevent_reconnects(self) -> None:
-        """Call this before claiming the key.
-
-        Some database backends silently reconnect when a query fails, which would lose the writes made so far.
-        """
+        """Call this before claiming the key. Some database backends silently reconnect when a query fails."""
         for connection in self._find_connections():
             self.patches.apply(connection, partial(_connect_outside_transaction, os.getpid()))
 
     def imitate_autocommit(self, writes: Writes, on_overflow: Callable[[], None]) -> None:
-        """Call this before the handler, if it would run in autocommit without a key."""
+        """Call this before the handler, if the handler would run in autocommit without a key."""
         self._autocommit = LikeAutocommit(self._connection, writes, on_overflow)
 
     def stop_imitating(self) -> None:
-        """Call this before the claim rolls the handler back."""
+        """Call this before the claim rolls back the handler's writes."""
         autocommit, self._autocommit = self._autocommit, None
         if autocommit:
             autocommit.stop()
             self.has_contained_failures = len(self._transactions.blocks) == 1 and not autocommit.may_have_lost_writes
 
     def keep_locks(self) -> None:
-        """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""
+        """Make the project's advisory locks last until the COMMIT. Call this before any project code runs."""
         for connection in self._find_connections():
             self._lock_keepers.append(LockKeeper(connection, self._scope))
 
     def send_postponed_unlocks(self) -> None:
-        """Free the advisory locks that project code could not free in a broken transaction, after its rollback."""
+        """After a rollback, free the advisory locks that project code could not free in the broken transaction."""
         for keeper in self._lock_keepers:
             keeper.send_postponed()
 
@@ -74,14 +71,14 @@ class Precautions:
         self._resets.watch(block.connection for block in self._transactions.blocks.values())
 
     def repeat_resets(self) -> None:
-        """Call this after a rollback, which has undone them."""
+        """Send the recorded ``RESET`` statements again. Call this after a rollback, which has undone them."""
         if self._resets:
             self._resets.repeat()
 
     def prepare_end(self) -> None:
         """Call this before the COMMIT or the ROLLBACK."""
         self.stop_imitating()
-        self.patches.is_ending = True  # From now on, closing a server-side cursor sends no statement.
+        self.patches.is_ending = True
         if self._resets:
             self._resets.stop_watching()
 

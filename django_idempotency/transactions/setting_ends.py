@@ -1,11 +1,12 @@
-"""End a ``SET LOCAL`` where its transaction would end without a key. It may keep row-level security switched off.
+"""End a ``SET LOCAL`` where it would end without a key. If it lasted longer, row-level security might stay off.
 
-A setting ends with the view's outermost ``atomic()`` block. Outside any block, one that an execute wrapper has added
-ends with its statement, and the view's own stays.
+A setting ends with the view's outermost ``atomic()`` block. Outside any block, a setting that an execute wrapper adds
+ends with its statement, and a setting that the view sends stays.
 
-A wrapper may remember what it has set. So whenever settings end, the wrappers see a rollback to a savepoint, after
-which they must expect that. One that does not set its value again even then counts on the whole transaction. Its
-setting therefore lasts until a wrapper leaves the connection, or until the write or block that has brought it fails.
+A wrapper may remember what it has set, and not send it again. So whenever we end settings, we pass a ROLLBACK TO
+SAVEPOINT through the wrappers, which tells them that their settings may be gone. If a wrapper does not set its value
+again even then, it relies on the value for the whole transaction. Such a *lasting* setting ends only when a wrapper is
+removed from the connection, or when the write or block to which it was added fails.
 """
 
 from functools import partial
@@ -37,19 +38,19 @@ class SettingEnds:
         self._connection = connection
         self._depth = db.count_blocks(connection)
         self._is_in_wrappers = False
-        """If so, a further statement is a wrapper's, and not the view's."""
+        """Whether a statement is passing through the wrappers. Any other statement then comes from a wrapper."""
         self._replaced: Values = {}
         """The earlier values of the settings that end with the open block, or else with the present statement."""
         self._added: Values = {}
-        """Those of the settings that wrappers have added to the present statement."""
+        """The earlier values of the settings that wrappers have added to the present statement."""
         self._repeated: set[str] = set()
-        """The settings that a wrapper is known to set again."""
+        """The names of the settings that a wrapper is known to set again after a rollback."""
         self._lasting: Values = {}
-        """The earlier values of those that it sets only once."""
+        """The earlier values of the settings that a wrapper sets only once."""
         self._wrappers_of_lasting: list[Execute] = []
 
     def may_act(self) -> bool:
-        """Return whether each statement must pass ``execute``. Without wrappers, only a setting in a block must."""
+        """Return whether every statement must go through ``execute``, and not just a ``SET LOCAL`` inside a block."""
         return bool(self._lasting) or db.has_other_wrappers(self._connection)
 
     def execute(self, execute: db.Execute, sql: object, params: Params, many: bool, context: dict[str, Any]) -> object:
@@ -75,18 +76,18 @@ class SettingEnds:
         finally:
             self._is_in_wrappers = False
             self._sort_added(text)
-            if not text.startswith("SAVEPOINT "):  # It begins a block, whose rollback would bring the settings back.
+            if not text.startswith("SAVEPOINT "):  # If we ended settings now, this block's rollback would revive them.
                 self.end(has_failed=has_failed)
 
     def note_set_config(self, params: Params) -> None:
-        """For ``callproc()``, which passes no execute wrapper."""
+        """Note a ``callproc("set_config", ...)``, which bypasses execute wrappers."""
         if self._is_in_block():
             self._note(self._find_names("SELECT set_config(%s, %s, %s)", params, many=False), self._replaced)
 
     def end(self, *, has_failed: bool = False) -> None:
         """Give the settings their earlier values, unless a block or a statement is still open.
 
-        :param has_failed: the statement was undone together with its settings, which no wrapper has seen.
+        :param has_failed: the statement has failed, and its settings were undone by a rollback that no wrapper saw.
         """
         if self._replaced and not self._is_in_block() and not self._is_in_wrappers and self._can_send():
             replaced, self._replaced = self._replaced, {}
@@ -107,7 +108,7 @@ class SettingEnds:
             for each in (params or ()) if many else [params]:
                 names.update(find_changed(self._connection, sql, each))
         except TransactionManagementError:
-            if self._is_in_block():  # Elsewhere, a set_config() that cannot be read stays, as the view's own does.
+            if self._is_in_block():  # Outside a block, a set_config() with computed arguments is allowed, and stays.
                 raise
         return names
 
@@ -127,7 +128,7 @@ class SettingEnds:
         return execute(sql, params, many, context)
 
     def _sort_added(self, text: str) -> None:
-        """Decide when the settings end that wrappers have added to this statement."""
+        """Sort the settings that wrappers have added to this statement: they either end with it, or are lasting."""
         added, self._added = self._added, {}
         if added.keys() - self._repeated and self._can_send():
             self._repeated |= self._find_repeated(_SOME_WRITE if may_write(text) else _SOME_READ)
@@ -148,7 +149,7 @@ class SettingEnds:
             self.end()
 
     def _show_rollback(self) -> set[str]:
-        """Roll back to a savepoint that no wrapper has seen. That undoes only what they add, whose names it returns."""
+        """Pass a harmless ROLLBACK TO SAVEPOINT through the wrappers. Return the names of the settings they add."""
         if not db.has_other_wrappers(self._connection):
             return set()
         execute_unwrapped(self._connection, f"SAVEPOINT {_SAVEPOINT}")

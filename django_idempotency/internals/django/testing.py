@@ -12,20 +12,20 @@ from .db import find_blocks
 
 
 def within_test_environment() -> bool:
-    """The only public trace of ``setup_test_environment`` is ``mail.outbox``, which the locmem backend sets too."""
+    """Return whether ``setup_test_environment()`` ran. ``mail.outbox`` is no proof: the locmem backend sets it too."""
     utilities = sys.modules.get("django.test.utils")
     return utilities is not None and hasattr(utilities._TestState, "saved_data")
 
 
 def atomic_of_test_case(alias: str) -> transaction.Atomic:
-    """Return a block in which durable blocks and the calls of operations are allowed."""
+    """Return a block marked like a ``TestCase``'s, in which durable blocks and the calls of operations are allowed."""
     block: Any = transaction.atomic(using=alias)
     block._from_testcase = True
     return block  # type: ignore[no-any-return]
 
 
 def find_blocks_of_test() -> list[Any]:
-    """Before a request of a test client, each open ``atomic()`` block is the test's own."""
+    """Return the test's own open ``atomic()`` blocks. Call this before a request, when no view has opened any."""
     return [block for connection in connections.all(initialized_only=True) for block in find_blocks(connection)]
 
 
@@ -42,7 +42,7 @@ def as_blocks_of_test_case(blocks: list[Any]) -> Iterator[None]:
 
 
 def find_capturing_connections() -> list[Any]:
-    """Queries are captured inside ``assertNumQueries`` and its relatives."""
+    """Return the connections whose queries are being captured, as inside ``assertNumQueries``."""
     return [connection for connection in connections.all(initialized_only=True) if connection.force_debug_cursor]
 
 
