@@ -16,5 +16,5 @@ class MayBeSent(Exception):
 
 
 def describe_failure(error: Exception) -> str:
-    """Name only classes. The text of an error may quote arguments, or the password of the broker."""
+    """Describe an error by class names only, because its text may quote arguments, or the password of the broker."""
     return type(error).__name__ + (f" ({error_class(error)})" if error.__cause__ else "")

@@ -1,6 +1,6 @@
-"""Hide the rows of a request from sweepers for as long as it runs immediate tasks, however long those take.
+"""Hide a request's task rows from sweepers while Django's ``ImmediateBackend`` runs those tasks, however long it takes.
 
-A sweeper would run them out of order, and without the context of their calls. One thread in each process therefore
+A sweeper would run the tasks out of order, and without the context of their calls. One thread in each process therefore
 keeps moving the ``due_at`` of these rows. If the process dies, they soon become due.
 """
 

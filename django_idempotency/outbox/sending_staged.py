@@ -32,7 +32,7 @@ Attempts = dict[StagedTask, Exception | None]
 
 
 def send_committed(dispatcher: Dispatcher, row: StagedTask) -> None:
-    """Try to send a staged task. This raises only what ``task_eager_propagates`` asks for."""
+    """Try to send a staged task. The only error that this raises is an eager task's, with ``task_eager_propagates``."""
     alias, propagated = dispatcher.alias, None
     with leaving_to_sweep(row):
         if not dispatcher.is_replicated():
@@ -72,10 +72,7 @@ def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Mes
 
 
 def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
-    """Send what is left on a database, and count ``tasks_sent`` and ``tasks_kept``. Any number may run at once.
-
-    :param should_stop: asked after each batch.
-    """
+    """Send the due tasks of a database, and count ``tasks_sent`` and ``tasks_kept``. Many sweepers may run at once."""
     counted: Counter[str] = Counter()
     if not staged_tasks.has_any(alias):
         return counted
@@ -90,12 +87,12 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
             attempts = _send_batch(dispatcher, rows)
         finally:
             dispatcher.record()
-        # If an immediate task is still running, the later rows of its request stay hidden. Other requests go on.
+        # While a task of ImmediateBackend still runs, the later rows of its request stay hidden. Other requests go on.
         rows = [row for row in rows if not is_hanging(row.record_id)]
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
         unreachable |= {row.name for row in rows if isinstance(attempts.get(row), BrokerUnreachable)}
-        unreachable |= dispatcher.passed_over  # Otherwise, they could overtake the task that has failed.
+        unreachable |= dispatcher.passed_over  # Skip these too, or they could overtake the task that has failed.
         if should_stop():
             break
     return counted
@@ -115,7 +112,7 @@ def _send_batch(dispatcher: Dispatcher, rows: Sequence[StagedTask]) -> Attempts:
             attempts[row] = error
         else:
             if isinstance(message, DeferredMessage):
-                if message.broker is None:  # An immediate task may hang too, so its request counts as its broker.
+                if message.broker is None:  # An immediate task may hang like a broker, so track it by its record's id.
                     message = replace(message, broker=row.record_id, send=partial(call_with_daemon_loop, message.send))
                 deferred[row] = message
             else:
@@ -127,7 +124,7 @@ def _send_batch(dispatcher: Dispatcher, rows: Sequence[StagedTask]) -> Attempts:
         else:
             attempts.update(zip(messages, send_within(BATCH_SECONDS, [*messages.values()]), strict=False))
     _note(dispatcher, attempts, read)
-    dispatcher.record()  # The deferred tasks may take long.
+    dispatcher.record()  # Update the rows of the staged tasks now, because the deferred tasks may take long.
     return attempts | _send_deferred(dispatcher, deferred)
 
 

@@ -1,8 +1,8 @@
 """Connect to the broker of a Celery app, and publish messages that it confirms.
 
-A message counts as sent once RabbitMQ has confirmed that a queue has it, for which the project needs no setting, or
-once Redis has added it to a queue. These two are tested. By the source of kombu 5.7, it counts as sent on Amazon SQS
-when ``SendMessage`` has returned, and on Kafka and Google Pub/Sub as soon as the client library has it.
+A message counts as sent once RabbitMQ has confirmed that a queue has it (``_connect`` turns confirmations on), or once
+Redis has added it to a queue. These two are tested. By the source of kombu 5.7, it counts as sent on Amazon SQS when
+``SendMessage`` has returned, and on Kafka and Google Pub/Sub as soon as the client library has it.
 
 On RabbitMQ and Redis, a message that would reach no queue raises ``Unroutable``, and its row is kept until a queue is
 bound to its route. Two such messages are not noticed, and are lost: one for a ``Broadcast`` queue to which no worker
@@ -41,7 +41,7 @@ def publish(app: Celery, publications: list[dict[str, Any]], producers: Producer
 
 
 def require_connection(app: Celery, producers: Producers) -> None:
-    """Connect, or check that the broker has not closed an idle connection. A message on that would be in doubt."""
+    """Connect, or replace a connection that the broker has closed. A message that failed on it would be in doubt."""
     if app in producers:
         try:
             celery.ping(producers[app])
@@ -52,10 +52,7 @@ def require_connection(app: Celery, producers: Producers) -> None:
 
 
 def publish_once(app: Celery, publications: list[dict[str, Any]], producers: Producers) -> None:
-    """Publish a task, and then its events.
-
-    :raises MayBeSent: the broker may have the task. After any other error, it does not.
-    """
+    """Publish a task, and then its events. Only the error ``MayBeSent`` means that the broker may have the task."""
     task, *events = publications
     require_connection(app, producers)
     producer = producers[app]
@@ -71,7 +68,7 @@ def publish_once(app: Celery, publications: list[dict[str, Any]], producers: Pro
         producers.pop(app).connection.collect()  # A new one also declares a deleted queue again.
         raise
     if events:
-        with suppress(Exception):  # They only tell a monitor of the task.
+        with suppress(Exception):  # Events only inform monitors, so losing one does not fail the task.
             publish(app, events, producers)
 
 
@@ -80,7 +77,7 @@ def publish_copy(app: Celery, publication: dict[str, Any], expected_at: str, pro
 
 
 def require_short_queue(app: Celery, publication: dict[str, Any], _producers: Producers) -> None:
-    producer = _connect(app)  # A connection that was idle may be closed.
+    producer = _connect(app)  # Connect anew, because the broker may have closed an idle connection.
     with producer.connection:
         if not celery_messages.is_queue_short(producer, publication):
             raise LookupError("The message may still be in its queue.")

@@ -24,7 +24,7 @@ COPY_HEADER = "idempotency_copy"
 row has another value now, a worker has reported on the task since, and the copy is dropped."""
 
 KEPT_HEADER = "idempotency_kept"
-"""Tells the worker that the task's row stays in the outbox until it is done. Its value is ``{task id: captured_at}``.
+"""Tells the worker that the task's row stays until the task is done. Its value is ``{task id: captured_at}``.
 
 A worker drops an old message whose row is gone. With 0 in place of the time, it runs the message all the same.
 """
@@ -32,16 +32,16 @@ A worker drops an old message whose row is gone. With 0 in place of the time, it
 _SHORT_QUEUE = 10
 
 _declared: WeakKeyDictionary[Any, deque[Any]] = WeakKeyDictionary()
-"""The latest queues that each producer has declared. kombu knows them too, but to ask takes longer than publishing."""
+"""The latest queues that each producer has declared. kombu knows them too, but asking it is slower than publishing."""
 
 
 def may_capture_before_commit(task: Task) -> bool:
-    """Return ``False`` if an override could take a lock or send by itself, which a rollback would not undo."""
+    """Return ``False`` if an override of ``apply_async()`` might lock or send by itself, which no rollback undoes."""
     apply_async = task.apply_async
     if apply_async == getattr(task, "send_or_keep_back", None):  # IdempotentTask passes the call on to its class.
         apply_async = task.__class__.apply_async  # The task may be a proxy.
     methods = (apply_async, task.app.send_task)
-    if any(hasattr(each, "assert_called") for each in methods):  # A test expects the call after the COMMIT.
+    if any(hasattr(each, "assert_called") for each in methods):  # A test's mock expects the call after the COMMIT.
         return False
     # The wrappers of tracing packages keep the module of what they wrap.
     is_plain = all(getattr(each, "__module__", "").startswith("celery.") for each in methods)
@@ -74,18 +74,12 @@ def serialize(app: Celery, arguments: dict[str, Any]) -> Publication:
 
 
 def publish(producer: Any, publication: Publication, timeout: float) -> None:
-    """Return when the broker has confirmed the message.
-
-    :raises Unroutable: no queue has got it.
-    """
+    """Return when the broker has confirmed the message."""
     producer.publish(**prepare(producer, publication, timeout))
 
 
 def prepare(producer: Any, publication: Publication, timeout: float) -> dict[str, Any]:
-    """Declare the queue of a message, and return the arguments of ``Producer.publish()``.
-
-    :raises Unroutable: no queue would get it.
-    """
+    """Declare the queue of a message, and return the arguments of ``Producer.publish()``."""
     arguments: dict[str, Any] = {**publication, "headers": dict(publication["headers"]), "confirm_timeout": timeout}
     # The broker counts these two durations from the arrival of the message.
     age = max(0.0, time.time() - arguments.pop("captured_at"))
@@ -114,7 +108,7 @@ def mark_as_copy(publication: Publication, expected_at: str) -> Publication:
 
 
 def detach_from_row(headers: dict[str, Any]) -> dict[str, Any]:
-    """Return the headers for a message that must run even if the end of the present one deletes the row."""
+    """Return headers for a message that a running task sends. It must run even after that task's row is deleted."""
     detached = {name: value for name, value in headers.items() if name != COPY_HEADER}
     if KEPT_HEADER in detached:
         detached[KEPT_HEADER] = dict.fromkeys(detached[KEPT_HEADER], 0)
@@ -129,7 +123,7 @@ def find_countdown(eta: datetime | str | None) -> float:
 
 
 def is_queue_short(producer: Any, publication: Publication) -> bool:
-    """Return ``False`` also if the message names no queue."""
+    """Return whether the message's queue is nearly empty, or ``False`` if the message names no queue."""
     for entity in publication["declare"]:
         if entity["entity"] == "queue":
             queue = celery.restore_entity(entity).bind(producer.channel)
@@ -138,5 +132,5 @@ def is_queue_short(producer: Any, publication: Publication) -> bool:
 
 
 def raise_unroutable(*_: object) -> None:
-    """Receive a mandatory message that RabbitMQ returns. It does so before it confirms the message all the same."""
+    """Fail when RabbitMQ returns a message that has reached no queue. It would go on to confirm that message too."""
     raise Unroutable

@@ -1,8 +1,8 @@
 """Deferred tasks of ``django.tasks``. What waits for the COMMIT is the whole call of the backend.
 
-Only the backend can make the result, so the caller gets a lazy one. Its first read before the COMMIT calls the backend
-then, in the thread of the request. Nothing tells how far a backend has come when it raises, so that task waits for a
-person. To keep an outage from having that effect, the backend is first asked for a result.
+Only the backend can make the result, so the caller gets a lazy one. Reading it before the COMMIT calls the backend at
+once, in the thread of the request. If ``enqueue()`` raises, the backend may or may not have the task, so a person must
+decide. To notice an outage before that can happen, ``_connect`` first asks the backend for a result.
 """
 
 import asyncio
@@ -47,11 +47,11 @@ type AnyResult = TaskResult[..., object]
 _OWN = "django_idempotency_"
 """How the names of this package's context variables begin."""
 
-# Classes by their paths, because a project has few of them installed, and importing one may set up its queue.
+# Backends are named by path, because a project has few of them installed, and importing one may set up its queue.
 _LEFT_ALONE = {
     "django.tasks.backends.dummy.DummyBackend",  # It only collects tasks.
     "django_tasks.backends.dummy.DummyBackend",
-    # The messages of their queues are deferred, and their results have an id at once.
+    # These pass a task on to a queue whose messages are deferred anyway, and their results have an id at once.
     "django_tasks_celery.backend.CeleryBackend",
     "django_tasks_rq.backend.RQBackend",
     "huey.contrib.djhuey.tasks_backend.HueyBackend",
@@ -107,9 +107,9 @@ def _commits_with_key(backend: BaseTaskBackend) -> bool:
 
 @contextmanager
 def _apart_from_key() -> Iterator[None]:
-    """The backend may run the task here, which a worker would do without the key of its sender.
+    """Hide the current claim, because the backend may run the task right here, and a worker would have no such claim.
 
-    Inside the sender's transaction, the claim stays, so that the task's own messages still wait for the COMMIT.
+    While the claim's transaction is open, the claim stays, so that the task's own messages still wait for the COMMIT.
     """
     claim = find_current_claim()
     is_in_transaction = claim is not None and claim.connection.in_atomic_block
@@ -122,7 +122,7 @@ def _try_to_defer(task: AnyTask, backend: BaseTaskBackend, args: object, kwargs:
     if not deferring.must_defer():
         return None
     backend.validate_task(task)
-    try:  # This also copies what the view may change later.
+    try:  # normalize_json() also copies the arguments, which the view may change later.
         plain_args, plain_kwargs = cast("tuple[list[object], dict[str, object]]", normalize_json([args, kwargs]))
     except TypeError, ValueError:
         return None  # Most backends refuse such arguments, but some take a UUID or a model.
@@ -132,7 +132,7 @@ def _try_to_defer(task: AnyTask, backend: BaseTaskBackend, args: object, kwargs:
         deferring.defer(deferred(task.module_path, call.pack(), is_immediate=call.is_immediate))
     except BeyondLimit:
         deferring.defer(deferred(task.module_path, b"", is_immediate=call.is_immediate))
-    # In a hook of on_commit, it is sent by now.
+    # In a hook of on_commit, defer() has already sent the task, so the real result is there.
     return call.result or cast("AnyResult", SimpleLazyObject(call.read_result))
 
 
@@ -183,13 +183,14 @@ class _Call:
     result: AnyResult | None = None
 
     def pack(self) -> bytes:
-        """Return nothing if another process could not repeat the call."""
+        """Return the content of the row, or empty bytes if another process could not repeat the call."""
         try:
-            options = pack_options(self.task) | {"locale": _pack_locale()}  # There, a sweeper of 4.0.0 ignores it.
+            # The locale goes among the options, because a sweeper of 4.0.0 ignores unknown keys only there.
+            options = pack_options(self.task) | {"locale": _pack_locale()}
             call = {"name": self.task.module_path, "options": options, "schemas": self.schemas}
             with suppress(EncodeError, OverflowError, TypeError, ValueError):
                 return common.pack("django_tasks", call | {"args": self.args, "kwargs": self.kwargs})
-            # JSON turns each key into text, but unlike MessagePack it takes a huge integer or half a surrogate pair.
+            # Fall back on JSON, which turns keys into text, but takes a huge integer or half a surrogate pair.
             as_json = json.dumps([self.args, self.kwargs])
             return common.pack("django_tasks", call | {"args": [], "kwargs": {}, "as_json": as_json})
         except EncodeError, ImportError, OverflowError, RecursionError, TypeError, ValueError:
@@ -204,7 +205,7 @@ class _Call:
         return DeferredMessage(connect, send, None if self.is_immediate else self.task.backend, task_id="")
 
     def _run_as_called(self, function: Callable[[], None], _producers: object = None) -> None:
-        """Restore the context of the call. Only our own variables must tell the present state, such as the COMMIT."""
+        """Restore the context of ``enqueue()``, except our own variables, which must show the claim's present state."""
         values = {variable: value for variable, value in self.context.items() if not variable.name.startswith(_OWN)}
         values |= {variable: value for variable, value in copy_context().items() if variable.name.startswith(_OWN)}
         if self.schemas:
@@ -217,7 +218,7 @@ class _Call:
         try:
             self.backend.get_result(self.id)
         except Exception as error:
-            if _is_outage(error):  # Any other error is an answer, if only that this is no valid id.
+            if _is_outage(error):  # Any other error, such as "invalid id", shows that the backend is up.
                 raise BrokerUnreachable from error
 
     def _send(self) -> None:
@@ -260,11 +261,14 @@ def _is_outage(error: BaseException | None) -> bool:
 
 
 def _call_in_thread_of_request(function: Callable[[], None]) -> None:
-    """A task must not make its queries in an event loop, and an attribute cannot be awaited. So this loop waits."""
+    """Call ``function`` outside any event loop, in which a task could not make queries.
+
+    A running loop blocks while the request's thread makes the call, because reading a result cannot be awaited.
+    """
     try:
         asyncio.get_running_loop()
     except RuntimeError:
-        pass  # Not the call, or its messages would count as sent from an except block.
+        pass  # Call ``function`` after this except block. Inside it, the task's messages would survive a rollback.
     else:
         of_request = cast("ThreadPoolExecutor", find_waiting_thread())  # Any executor will do.
         call = sync_to_async(function, thread_sensitive=False, executor=of_request)
