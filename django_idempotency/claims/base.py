@@ -80,11 +80,11 @@ class HandlerResult(NamedTuple):
     :param exception: the exception that the response was made from, if any.
     :param judged_as: a status that decides instead of ``status`` whether the response is recorded.
     :param discard: closes the streams and files of the response. It is called if the response is not sent.
-    :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
+    :param may_have_saved: the client gets a status below 400, even if ``status`` is 400. Such a page with form errors
         may also tell the user that something was saved.
     :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
     :param may_be_corrected: a request with other content may take the key of this refusal.
-    :param is_stream: ``record`` reads the response, so it cannot be sent after a failure of that.
+    :param is_stream: the response is a stream that ``record`` consumes, so it cannot be sent if ``record`` fails.
     :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
     """
 
@@ -130,29 +130,29 @@ class Claim:
     """Whether the claim controls the transactions of the handler. If not, the handler runs as without a key."""
 
     after_lost_seal = "the writes of this attempt are rolled back"
-    """For the log."""
+    """The end of the warning that is logged if the seal finds that the claim was lost."""
 
     ended: RequestOutcome | None = None
     """How the claim ended, if no response was sealed."""
 
     interruption: Exception | None = None
-    """Set by a Celery task that calls ``retry()``. It is raised when the handler or a phase returns, and their writes
-    are rolled back, because the retry would only replay a recorded result."""
+    """The ``Retry`` of a Celery task that has called ``retry()``. If the handler or a phase returns all the same, this
+    is raised and their writes are rolled back. Otherwise the task's retry would only replay the recorded result."""
 
     sealed: RecordedResponse | None = None
     """The response to send, if an operation has sealed it while the view runs."""
 
     is_over = False
-    """Whether its transactions have ended."""
+    """Whether the claim's transactions have ended."""
 
     silence_limit: float | None = None
-    """If this claim has set it, the time after which the database ends a transaction that sends no statement."""
+    """The idle timeout that this claim has set: the database ends its transaction after so many seconds of silence."""
 
     writes: Writes | None = None
     """What the handler has written. None where it runs outside the claim's transaction, as in PHASED mode."""
 
     corrector: tuple[object, ...] = ()
-    """The request's tenancy and address, set by ``claim_key``. A request that corrects this one must repeat them."""
+    """What a correction must share with this request, such as its tenancy and caller. ``claim_key`` sets it."""
 
     precondition: tuple[str | None, ...] = ()
     """The request's headers such as ``If-Match``, set by ``claim_key``. The fingerprint does not cover them."""
@@ -161,7 +161,7 @@ class Claim:
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
 
     form_pages: tuple[tuple[str, list[bool]], ...] = ()
-    """The text of each page with validated forms that the view has rendered, and whether each of them has errors."""
+    """For each template with validated forms that the view has rendered: its text, and which forms have errors."""
 
     _renewal: renewal.Renewal | None = None
 
@@ -192,7 +192,6 @@ class Claim:
     # Each mode defines these.
 
     def try_claim(self) -> ClaimAnswer:
-        """Claim the key, or return the record that already exists for it."""
         raise NotImplementedError
 
     def require_resumable(self, record: Record) -> None:
@@ -221,9 +220,9 @@ class Claim:
         return False
 
     def may_outlast(self, error: Exception, *, is_own_refusal: bool) -> bool:  # noqa: ARG002
-        """Return whether to wait for the response that the code around the view may make of ``error``.
+        """Return whether the claim stays open while ``error`` passes through the view's decorators, which may catch it.
 
-        :param is_own_refusal: ``error`` is the project's own, and is a refusal if its response is below 500.
+        :param is_own_refusal: ``error`` is an exception of the project, such as ``WrongPin``, and may be no crash.
         """
         return False
 
@@ -235,7 +234,7 @@ class Claim:
         raise NotImplementedError
 
     def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
-        """Return whether a record with another owner, found after ``error``, means that this claim was lost."""
+        """Return whether a record with another owner, found after ``error`` at the COMMIT, means a take-over."""
         return True
 
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
@@ -247,8 +246,7 @@ class Claim:
     # A claim that commits before its effect has a lease to renew. An ATOMIC claim never starts a renewal.
 
     def start_renewal(self) -> None:
-        """Renew the lease in the background, until ``stop_renewal``."""
-        # Inside a TestCase, the claim is not committed, so the renewal would not see it.
+        # Inside a TestCase, the claim is not committed, so the background thread that renews leases would not see it.
         if not connections[self.store.alias].in_atomic_block:
             self._renew(backend_pid=None)
 
@@ -265,7 +263,7 @@ class Claim:
             self._renewal.backend_pid = backend_pid
 
     def stop_renewal(self) -> None:
-        """Stop renewing the lease, before the owner writes to the same row."""
+        """Call this before a seal or a release, which writes to the same row as the renewal of the lease."""
         if self._renewal is not None:
             self._renewal.stop()
 
@@ -277,7 +275,7 @@ class Claim:
     # All modes share these.
 
     def move_to(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions) -> None:
-        """Go on with the request's own connection, after claiming on another one."""
+        """Go on with the request's own connection, after AT_MOST_ONCE mode has claimed the key on a second one."""
         self.connection, self.transactions = connection, transactions
         self.precautions = Precautions(connection, transactions, self.row.scope)
 
@@ -289,7 +287,7 @@ class Claim:
         """Return whether the project's code has left an ``atomic()`` block or a query open."""
         if blocks := self.transactions.blocks.values():
             return any(block.has_inner() for block in blocks)
-        # The claim has no block, as between phases, so any open block may be that of a generator.
+        # The claim has no block of its own, as between phases, so any open block belongs to the project's code.
         return bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:
@@ -304,7 +302,7 @@ class Claim:
 
     @property
     def record_id(self) -> UUID:
-        """The id under which its record is found in the end. A correction claims another one first."""
+        """The id that the sealed record will have. ``row.id`` differs from it while a correction runs."""
         return self.row.id if self.corrected is None else self.corrected.id
 
     @property
@@ -347,7 +345,7 @@ class Claim:
         self._end(partial(self._abandon, error))
 
     def require_connection(self, error: BaseException | None = None) -> None:
-        """:raises TransactionConflict: the connection was lost while the view ran. Its ``error`` is logged."""
+        """:raises TransactionConflict: the connection was lost while the view ran. The view's ``error`` is logged."""
         if self.health.connection_lost:
             self._refuse_if_idle_too_long(error)
             logger.warning(
@@ -373,7 +371,7 @@ class Claim:
             raise SilentTooLong(reason) from error
 
     def is_raw_driver_error(self, error: BaseException | None) -> bool:
-        """Some exceptions of the driver bypass Django's wrapping, as in psycopg's ``copy()``."""
+        """Return whether ``error`` is a database error that Django has not wrapped, as from psycopg's ``copy()``."""
         connection: Any = connections[self.store.alias]
         return isinstance(error, connection.Database.Error)
 
@@ -398,8 +396,8 @@ class Claim:
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
-        # These errors can be symptoms of a lost connection. Others propagate, because a 503 would hide a bug that kills
-        # the connection every time, such as a row that is too large.
+        # Only the errors below become a 503 if the connection is lost. Any other error propagates, because a 503 would
+        # hide a bug that kills the connection every time, such as a row that is too large.
         if is_raw_driver_error or is_in_broken_transaction(error) or may_hide_outage(error):
             self.require_connection(error)
 
@@ -439,7 +437,7 @@ class Claim:
                 call()
 
     def _is_worth_a_retry(self) -> bool:
-        """A retry helps if another attempt has the key by now, or if the database is down."""
+        """After ``SilentTooLong``, a retry helps only if another attempt has the key now, or the database is down."""
         kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
         try:
             return repeat_if_broken(connections[self.store.alias], kept.exists)
@@ -490,7 +488,7 @@ class Claim:
         )
 
     def log_sealed(self, response: RecordedResponse) -> None:
-        """Log the seal. Call this after the COMMIT, because a log handler could break the transaction."""
+        """Call this only after the COMMIT, because a log handler could break the transaction."""
         logger.info("%s is sealed with %d.", self.row.id, response.status)
 
     def find_own_record(self, error: BaseException) -> Record | None:
@@ -503,11 +501,11 @@ class Claim:
         if connection.in_atomic_block and not (
             within_test_case(connection) or self.transactions.only_request_atomic_is_open(connection)
         ):
-            # An interruption left this transaction open. It would show a seal that is not committed.
+            # An interruption has left the transaction open, so a query in it could find a seal that is not committed.
             raise OutcomeUnknown from error
         try:
             record = repeat_if_broken(connection, lambda: self.store.find(self.row.id))
-        # The last two would tell the client that nothing took effect, which is not known here.
+        # TransactionConflict and StoreUnavailable would tell the client that nothing took effect, which is not known.
         except DatabaseFailure, TransactionConflict, StoreUnavailable:
             raise OutcomeUnknown from error
         if record is not None and self.corrected and record.owner_token == self.corrected.owner_token:
@@ -542,7 +540,7 @@ def find_outermost_claim() -> Claim | None:
 
 
 def note_effect(*, is_mail: bool = False) -> None:
-    """Call this after sending a task. A refusal that follows must be recorded, or its retry would send it again."""
+    """Call this after sending a task or a mail. A later refusal is then recorded, so that no retry sends it again."""
     claim = find_current_claim()
     while claim is not None:
         if claim.writes is not None:

@@ -73,12 +73,11 @@ _POLL_INTERVAL = 0.1
 """Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
 
 MOST_MISMATCHES = 10
-"""After so many 422s, a sealed record is locked. The view cannot count them, and each may test a guess of a PIN."""
+"""After so many 422s, a sealed record is locked. Otherwise a caller could guess a PIN in the first request, unseen by
+the view: a wrong guess gets 422, and the right one gets the replay."""
 
 
 class Replay(NamedTuple):
-    """The recorded response to send. The handler must not run."""
-
     response: RecordedResponse
     is_of_operation: bool = False
 
@@ -100,7 +99,7 @@ def claim_key(
         with second if transactions.is_request_atomic(alias) else nullcontext():
             claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
     except NoSecondConnection as refusal:
-        transactions.undo_request()  # First, because other requests wait for its connection.
+        transactions.undo_request()  # Roll back at once, because other requests wait for this request's connection.
         if isinstance(claim, Claim):  # The key is claimed, but the transaction that the view needs is lost.
             claim.move_to(connections[alias], claim.transactions)
             claim.give_up(refusal)
@@ -112,7 +111,8 @@ def claim_key(
         claim.move_to(connections[alias], transactions)
         transactions.open()
     elif claim.response.status >= 400:
-        transactions.undo_request()  # Otherwise, the retry of a refusal would spend what the refusal has given back.
+        # Code before the view may have taken a credit. The refusal rolled that back, and so must its replay.
+        transactions.undo_request()
     return claim
 
 
@@ -125,7 +125,7 @@ def _claim_key_on(
     attempt.corrector = corrections.describe_corrector(request)
     attempt.precondition = corrections.read_precondition(request)
     try:
-        transactions.open()  # Inside this block, so that each error ends the transactions.
+        transactions.open()  # This is inside the try, so that the transactions are ended if it fails.
         attempt.precautions.prevent_reconnects()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
@@ -175,7 +175,7 @@ def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
 
 
 def _is_inside_claim(attempt: Claim) -> bool:
-    """Return whether the attempt has joined the transaction of an outer claim, which waits for the standby itself."""
+    """Return whether the attempt runs in an outer claim's transaction. That claim then calls ``require_replicated``."""
     outer = find_current_claim() if attempt.transactions.has_caller else None
     if outer is None or not outer.wraps_handler:
         return False
@@ -184,7 +184,7 @@ def _is_inside_claim(attempt: Claim) -> bool:
 
 def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
     may_need_person = policy.mode in (IdempotencyMode.AT_MOST_ONCE, IdempotencyMode.PHASED)
-    path = getattr(request.origin, "path", None) if may_need_person else None  # A function has none.
+    path = getattr(request.origin, "path", None) if may_need_person else None  # A function has no path.
     return ClaimRow(
         id=record_id(request.scope, request.key),
         scope=request.scope,
@@ -215,7 +215,8 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
         return None
     was_used = any(is_used(block.connection) for block in attempt.transactions.blocks.values())
     if attempt.connection.in_atomic_block:
-        # A function may join this transaction. It must remain usable after an error, such as that of a missing table.
+        # An @once function may run in its caller's transaction. Open a block in it, so that it remains usable if the
+        # query below fails, as for a missing table.
         attempt.transactions.open_block(attempt.connection)
     if coverage.is_covered(store.alias, retention):
         return None
@@ -235,7 +236,7 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
 def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Look up the recorded response without claiming, because a claim would take the key of an expired record."""
     store, row = attempt.store, attempt.row
-    store.now()  # This also finds out whether there is a standby, as a claim normally does.
+    store.now()  # This query tells require_replicated() whether there is a standby, as a claim normally does.
     is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()
     record = store.find(row.id) if is_kept else None
     return None if record is None else _read_replay(record, attempt, request)
@@ -262,7 +263,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
 
 
 def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> bool:
-    """Return whether the record is a refusal that the request may replace, because its content has not run yet."""
+    """Return whether the record is a refusal that this request may replace, since it repeats no refused request."""
     if not corrections.may_correct(record, attempt) or attempt.policy.mode is IdempotencyMode.PHASED:
         return False
     if _is_locked(record):
@@ -341,7 +342,8 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, deadline: float) -> 
     if answer.record is not None and _delete_if_expired(answer.record, attempt):
         answer = attempt.try_claim()
     while (answer.verdict is Verdict.WAITED or _is_running(answer.record)) and monotonic() < deadline:
-        # The request of a form may end provisionally, as when a click on "Order" has made a field lose the focus.
+        # Refuse other content at once, except for a form in LEASED mode. There, the running request may only validate
+        # the field that lost the focus at the click on "Order", and the order can then take its key.
         if answer.record and (answer.record.mode is not IdempotencyMode.LEASED or attempt.policy.key is not from_form):
             _check_running(answer.record, attempt, request)
         _pause(attempt)
@@ -350,10 +352,10 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, deadline: float) -> 
 
 
 def _pause(attempt: Claim) -> None:
-    """Undo a try, and wait before the next. With ATOMIC_REQUESTS, the work from before the claim keeps its locks.
+    """Undo a try to claim, and sleep. With ATOMIC_REQUESTS, code that ran before the claim keeps its locks meanwhile.
 
-    :raises InProgress: a deadlock has rolled that work back, or another request waits for those locks. If that is the
-        first request, the database could end the deadlock by cancelling it.
+    :raises InProgress: a deadlock has rolled back the work of that code, or another request waits for its locks. That
+        request may be the owner of the key, which the database could cancel to end the deadlock between the two.
     """
     used = [block.connection for block in attempt.transactions.blocks.values() if block.pre_claim_savepoint]
     if suspended := suspended_connection.get():
@@ -387,7 +389,7 @@ def database_for(policy: ResolvedPolicy, scope: str) -> str:
     :raises ImproperlyConfigured: the setting DATABASES does not list it, so no sweeper would look there.
     """
     using = policy.using
-    try:  # The project may look up the database of a tenant.
+    try:  # The project's callable or router may send a query to find the database of a tenant.
         if callable(using):
             alias = using(scope)
         elif using:
@@ -449,7 +451,7 @@ def _log_outage(alias: str, error: Exception) -> None:
     cause = error_class(error)
     advice = f"Run manage.py check --database {alias} for details."
     if is_missing(error):
-        # Only the first line, which names what is missing. The next ones quote the statement.
+        # Log only the first line, which names the missing table or function. The next lines quote the statement.
         cause = f"{cause}: {error}".splitlines()[0]
         advice = explain_schema(connections[alias])
     # Log the message only for connection and lock errors, where it gives the reason. Other messages may quote a row.
@@ -468,8 +470,8 @@ def _log_refusal(id: UUID, error: IdempotencyError) -> None:
 def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the response of a record that belongs to this request, or None if the record is in flight.
 
-    :raises Interrupted: also for another request, because a 422 would invite a new key.
-    :raises KeyLocked: also for a true retry, because its replay would confirm a guess.
+    :raises Interrupted: even if the content differs, because a 422 would invite the client to act again with a new key.
+    :raises KeyLocked: even if the content is the same, because a replay would confirm the guess of a PIN in it.
     """
     if record.is_interrupted:
         raise Interrupted
@@ -479,13 +481,15 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         _check_running(record, attempt, request)
         return None
     if record.missing_secret:
-        # Not 503: the client would retry until the record has expired, and the request would run again.
+        # Replay the record without its body. After a 503, the client would retry until the record has expired, and the
+        # request would then run again.
         logger.error("%s cannot be replayed: %s.", record.id, record.missing_secret)
         return Replay(record.response)
     try:
         _check_same_request(record, attempt, request)
     except KeyReused:
-        # The payload of a webhook is not compared, so nothing can be guessed. A 410 could end its deliveries.
+        # A webhook is never locked. Its payload is not compared, so nothing can be guessed, and the 410 of KeyLocked
+        # could make the provider stop its deliveries.
         is_webhook = isinstance(attempt.policy.fingerprint, EventRules)
         if not is_of_function(record.scope) and not is_webhook:
             _count_mismatch(record, attempt)
@@ -503,7 +507,7 @@ def _is_locked(record: Record) -> bool:
 
 
 def _count_mismatch(record: Record, attempt: Claim) -> None:
-    """Count a 422, and commit, because the refusal would roll the count back.
+    """Count a 422 and commit the count, because the ``KeyReused`` that follows rolls the transaction back.
 
     :raises KeyLocked: other requests have reached the limit since the record was read.
     :raises InProgress: the record is gone, as when a correction has replaced it. A retry is compared with the new one.
@@ -525,19 +529,19 @@ def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> Recorde
 
 
 def _check_running(record: Record, attempt: Claim, request: KeyedRequest) -> None:
-    """:raises KeyReused: the claim belongs to another request, and its end cannot change that answer.
+    """:raises KeyReused: the unfinished claim belongs to a request with other content.
 
-    In AT_MOST_ONCE mode it can. The claim may be the correction of this very request, or may end as interrupted.
+    An AT_MOST_ONCE claim is not compared until it has ended. It may be the correction of this very request, or may end
+    as interrupted, and in both cases a 422 would invite the client to act again with a new key.
     """
     if record.mode is not IdempotencyMode.AT_MOST_ONCE:
         _check_same_request(record, attempt, request)
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
-    """:raises KeyReused: the record belongs to another request."""
     try:
         check_same_request(record, attempt.row, request, attempt.policy.fingerprint)
-    except CannotDecrypt as error:  # A sweeper can still finish it.
+    except CannotDecrypt as error:  # The fingerprint's secret is gone, but a sweeper can still finish the record.
         raise StoreUnavailable(str(error)) from error
 
 
