@@ -38,8 +38,8 @@ def render_order(
     cart = payment if payment and payment.status == "paid" else order
     form = form or OrderForm(initial={"product": cart.product})
     context = {"order": order, "payment": payment, "cart": cart, "euros": cart.amount / 100, "form": form}
-    context |= {"problem": problem, "is_old_tab": status == 409 or "old-tab" in request.GET}
-    return TemplateResponse(request, "bookshop/order.html", context, status=status)
+    notices = {"problem": problem, "is_old_tab": status == 409 or "old-tab" in request.GET}
+    return TemplateResponse(request, "bookshop/order.html", {**context, **notices}, status=status)
 
 
 @never_cache

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
 
+from django.db import migrations
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor as Editor
-from django.db.migrations import Migration
 from django.db.migrations.state import ProjectState
 
 
-class EnclosedMigration(Migration):
+class EnclosedMigration(migrations.Migration):
     """A migration whose statements run in the block ``enclose``, in both directions."""
 
     def enclose(self, connection: BaseDatabaseWrapper) -> AbstractContextManager[None]:

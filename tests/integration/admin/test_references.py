@@ -1,10 +1,13 @@
 """The page of an operation names the rows of its parameters."""
 
+from types import SimpleNamespace
+
 import pytest
 from django.contrib.auth.models import Permission, User
 
 from django_idempotency.core.progress import Progress
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations.packing import note_rows
 from django_idempotency.storage.contents import write_progress
 from example_project.payments.checkout import pay_by_form, pay_order
 from example_project.payments.models import Account, Order
@@ -19,8 +22,8 @@ from .search_helpers import VIEW, page_of, text
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 
-def stuck(*, endpoint=VIEW, **parameters):
-    key = held(endpoint=endpoint, operation="tests.stuck")
+def stuck(*, endpoint=VIEW, operation="tests.stuck", **parameters):
+    key = held(endpoint=endpoint, operation=operation)
     columns = write_progress(key.pk, Progress(key.operation, parameters=parameters), "default")
     IdempotencyKey.objects.filter(pk=key.pk).update(**columns.as_fields())
     return key
@@ -80,3 +83,15 @@ def test_a_number_names_a_row_only_under_the_name_of_its_model(support, name, is
     stranger = User.objects.create_user("stranger", id=4200)
     key = stuck(endpoint="django.contrib.auth.tasks.join:RUN", **{name: stranger.pk})
     assert ("/admin/auth/user/4200/change/" in support.get(page_of(key)).text) is is_linked
+
+
+def test_a_text_of_digits_is_not_kept_as_the_id_of_a_row():
+    notes = note_rows(SimpleNamespace(function=Order), {"order_id": 42, "account": "4242424242424242"})
+    assert notes == [(":rows", '{"order_id": "42"}')]
+
+
+def test_a_payment_that_the_command_has_released_names_its_order(admin_client, alice):
+    order = Order.objects.create(owner=alice, amount=4200)
+    key = stuck(operation=pay_order.definition.name, order=str(order.pk))
+    command("release", key.key, "--whatever-happened", "--reason", "Looked it up.")
+    assert list_links(admin_client, IdempotencyKey.objects.get()) == [f"/admin/payments/order/{order.pk}/change/"]
