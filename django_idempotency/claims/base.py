@@ -540,7 +540,10 @@ def find_outermost_claim() -> Claim | None:
 
 
 def note_effect(*, is_mail: bool = False) -> None:
-    """Call this after sending a task or a mail. A later refusal is then recorded, so that no retry sends it again."""
+    """Call this after sending a task or a mail. A later refusal is then recorded, so that no retry sends it again.
+
+    A mail counts only if the response is a form's page. After any other refusal, a retry may send the mail again.
+    """
     claim = find_current_claim()
     while claim is not None:
         if claim.writes is not None:

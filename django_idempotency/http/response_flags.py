@@ -19,7 +19,7 @@ _FLAG, _NONCE = ":mark", ":nonce"
 
 
 def note_flags(request: HttpRequest, response: HttpResponseBase) -> Iterator[tuple[str, str]]:
-    """Yield pseudo-headers to record. Call this after reading a streamed response, which may first use the nonce."""
+    """Yield the notes to record. Call this after reading a streamed response, which may first use the nonce."""
     for name, value in find_flags(response).items():
         with suppress(TypeError, ValueError):
             yield _FLAG, json.dumps({name: value}, default=_list_set)
