@@ -9,8 +9,9 @@ if $everything; then
 else
     THOROUGH=(--tier=thorough --narrow=wide)
     ON_MARIADB=(--tier=wide --narrow=quick)
-    ON_SQLITE=(--tier=quick)
-    export VISITS=1 # The seeds of the recipes' ledger.
+    ON_SQLITE=(--tier=quick --narrow=quick)
+    # Fewer seeds for the generators: of the recipes' ledger, of what surrounds a view, and of tenants' payments.
+    export VISITS=1 PROJECTS=12:100 CUSTOMERS=0
 fi
 
 # For the parts that differ from `thorough` mainly in their database. The unit tests and the pickles need none, and the

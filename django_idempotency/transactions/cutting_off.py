@@ -23,7 +23,7 @@ class CutOff(Exception):
     """The block has lasted too long, and its connection is broken."""
 
 
-class Timer:
+class Countdown:
     """Breaks a socket when its seconds have passed, unless it is stopped or restarted before."""
 
     has_cut = False
@@ -49,7 +49,7 @@ class Timer:
 
 
 @contextmanager
-def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[Timer]:
+def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[Countdown]:
     """Break the connection if this block lasts too long.
 
     If the block opens the connection, the seconds count from then on. Connecting has its own limit for each host, and
@@ -57,7 +57,7 @@ def cut_off_after(seconds: float, connection: BaseDatabaseWrapper) -> Iterator[T
 
     :raises CutOff: the connection was broken.
     """
-    timer = Timer(seconds)
+    timer = Countdown(seconds)
 
     def watch() -> None:
         if connection.vendor != "postgresql":

@@ -20,7 +20,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.contexts import contextmanager
 from ..core.errors import StoreUnavailable
 from .connecting import copy_connection, find_second_address, replaced_connection
-from .cutting_off import LONGEST_WAIT, CutOff, Timer, cut_off_after
+from .cutting_off import LONGEST_WAIT, Countdown, CutOff, cut_off_after
 from .errors import error_class, is_connection_failure
 
 _WAIT_IN_SHARED_POOL = (1.0, 1.5)
@@ -35,7 +35,7 @@ _IDENTITY = {
     "mysql": "SELECT @@hostname, @@port, @@datadir, @@server_id, DATABASE()",
 }
 
-_timer: ContextVar[Timer | None] = ContextVar("django_idempotency_second_connection_timer", default=None)
+_timer: ContextVar[Countdown | None] = ContextVar("django_idempotency_second_connection_timer", default=None)
 """The timer that breaks the request's own connection, while the request claims on a second one."""
 
 suspended_connection: ContextVar[BaseDatabaseWrapper | None] = ContextVar("django_idempotency_suspended", default=None)

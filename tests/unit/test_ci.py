@@ -10,7 +10,7 @@ import pytest
 from tests.programs.protections import EXPECTED_IN, NOTICED_LATER, PROTECTIONS
 from tests.support.databases import claim_paths
 from tests.support.repository.releases import ROOT
-from tests.support.repository.tiers import DATABASE_PATHS, SAMPLES
+from tests.support.repository.tiers import DATABASE_PATHS, SAMPLES, SLOW_TOOLS
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(sys.platform != "linux", reason="needs the Bash of Linux")]
 
@@ -120,7 +120,7 @@ def test_other_versions_get_the_whole_tier_wide(scripts, part):
 
 
 def test_each_folder_of_the_narrow_run_has_tests():
-    assert [path for path in DATABASE_PATHS if not (ROOT / path).exists()] == []
+    assert [path for path in (*DATABASE_PATHS, *SLOW_TOOLS) if not (ROOT / path).exists()] == []
 
 
 def test_only_the_tier_quick_runs_the_scenarios_with_plain_statements(monkeypatch):

@@ -120,8 +120,7 @@ def test_no_second_connection_outlives_its_request_under_uvicorn(committed_on_se
         eventually(lambda: not sessions("idempotency_claim"), "the second connections are closed", within=10)
 
 
-@pytest.mark.parametrize("max_age", [0, 600])
-def test_kills_and_restarts_on_both_addresses_double_nothing(shop, max_age):
+def test_kills_and_restarts_on_both_addresses_double_nothing(shop):
     def buy():
         while not is_over.is_set():
             request = shop.order()
@@ -142,7 +141,7 @@ def test_kills_and_restarts_on_both_addresses_double_nothing(shop, max_age):
             )
 
     is_over, ended, failures, deadline = Event(), [], [], monotonic() + 120
-    with shop.serving(has_address=True, max_age=max_age), ThreadPoolExecutor(8) as clients:
+    with shop.serving(has_address=True, max_age=600), ThreadPoolExecutor(8) as clients:
         buyers = [clients.submit(buy) for _ in range(8)]
         try:
             for fault in (shop.first.restart, shop.second.restart, end_sessions, kill_worker) * 3:

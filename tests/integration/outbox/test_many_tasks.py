@@ -22,7 +22,7 @@ from django_idempotency.tasks import IdempotentTask
 from tests.support.databases.wire import Wire
 from tests.support.payments.card_payments import let_time_pass
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
 
 class Killed(BaseException):

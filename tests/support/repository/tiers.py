@@ -18,7 +18,9 @@ DATABASE_PATHS = (
     "tests/acceptance/scenarios/transactions/test_claim_transaction.py",
     "tests/acceptance/scenarios/transactions/test_psycopg_features.py",
     "tests/acceptance/scenarios/transactions/test_wrapper_settings.py",
+    "tests/acceptance/scenarios/test_table.py",
     "tests/integration/claims",
+    "tests/integration/outbox/test_many_tasks.py",
     "tests/integration/recovery",
     "tests/integration/storage",
     "tests/integration/test_routers.py",
@@ -28,6 +30,20 @@ DATABASE_PATHS = (
 )
 """What another database or another version of a package is most likely to change. ``--narrow`` keeps these."""
 
+SLOW_TOOLS = (
+    "tests/acceptance/crash/test_counting.py",
+    "tests/acceptance/crash/test_demo.py",
+    "tests/integration/admin/test_first_page.py",
+    "tests/integration/celery_tasks/test_scheduling.py",
+    "tests/integration/management/test_reconcile_large.py",
+    "tests/integration/recovery/test_backlogs.py",
+    "tests/integration/storage/test_replication.py",
+    "tests/integration/storage/test_standbys.py",
+    "tests/integration/test_import_threads.py",
+    "tests/integration/testing/test_rehearsal.py",
+)
+"""``--narrow`` leaves these out. They take long, and test a demo, a report or a schedule, and not what guards money."""
+
 _QUEUES = (
     "tests/packages/extras/test_other_queues.py::test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row"
 )
@@ -36,6 +52,8 @@ SAMPLES = (
     *(f"{_QUEUES}[{queue}]" for queue in ("huey", "q", "rq", "dramatiq")),
     "tests/acceptance/celery/test_deferred_tasks.py::test_a_kill_at_any_point_runs_no_task_twice_and_loses_none_unlisted[redis]",
     "tests/packages/extras/test_paid_once.py::test_money_moves_once_whatever_a_visitor_presses",
+    "tests/integration/outbox/test_deferred_failures.py",
     "tests/acceptance/browser/test_on_call.py::test_a_result_is_shown_before_it_is_booked_and_its_error_is_named",
 )
-"""``--narrow`` also keeps the tests whose ids begin so: a worker of each queue, the recipes' ledger, and a decision."""
+"""``--narrow`` also keeps the tests whose ids begin so: a worker of each queue, the recipes' ledger, the failures of
+Redis, whose client the README's command lacks, and a decision."""

@@ -57,8 +57,9 @@ class TestLeftOpen:
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
-    def test_by_a_stream_that_is_sent_on(self, site):
+    def test_by_a_stream_that_is_too_long_to_be_read_to_the_end_of_its_block(self, site, monkeypatch):
         """Its block would end when the client has read it all, and roll back when the client goes away."""
+        monkeypatch.setattr("django_idempotency.http.streamed_responses._MOST_IN_BLOCK", 5)
         site.add(function(Handling(streams_in_a_block, answers()), {"max_response_bytes": 5}))
         assert problem(site.send()) == "broken-transaction"
         assert (rows(), records()) == (0, 0)

@@ -35,6 +35,7 @@ def task(worker):
     return task
 
 
+@pytest.mark.wide
 def test_a_key_changes_neither_rows_nor_tasks_and_a_retry_adds_none(site, case, worker, task, in_atomic_requests):
     for seed in range(VIEWS):
         made = Generator(seed, task)
