@@ -36,8 +36,8 @@ class Orders(IdempotencyMixin, PreconditionMixin, GenericViewSet):
 
     @action(detail=True, methods=["post"])
     def ship(self, request, pk):
-        self.get_object()
-        return Response(ship(order=pk, intent=request.headers["Idempotency-Key"]).data, status=201)
+        order = self.get_object()
+        return Response(ship(order=order.pk, intent=request.headers["Idempotency-Key"]).data, status=201)
 
 
 class Edits(IdempotencyMixin, PreconditionMixin, GenericViewSet):
