@@ -1,6 +1,7 @@
-"""What a key adds to a view as a shop would write it: a nested serializer, reads, and a block for each line.
+"""What a request with a key costs in a view as a shop would write it: a nested serializer, reads, and blocks.
 
-The package is not tuned to this view, so it shows whether what the other rows measure holds elsewhere.
+The package is not tuned to this view, so it shows whether what the other rows measure holds elsewhere. The rows compare
+whole requests, because the time of a large order varies by more than a key adds to it.
 """
 
 import json
@@ -116,7 +117,6 @@ urlpatterns = [
     path(f"ninja/{OURS}/", build_ninja_view(ninja.idempotent(scope=name_caller, endpoint="orders"), OURS)),
 ]
 for _interface, _view in {"mixin": _by_drf, "protect": _by_drf, "ninja": _by_ninja}.items():
-    urlpatterns.append(path(f"{_interface}/{UNPROTECTED}/", _view))
     urlpatterns.append(path(f"{_interface}/{PEER}/", IdempotencyMiddleware(_view).__call__))
 
 
@@ -130,5 +130,4 @@ def _prepare(interface: str, scale: int) -> tuple[Probe, Probe]:
     products = Product.objects.bulk_create(Product(name="Steel bolt M8", price=40) for _ in range(USUAL_LINES * scale))
     order = {"customer": "Anna Müller", "lines": [{"product_id": each.pk, "quantity": 2} for each in products]}
     sent = Input(json.dumps(order).encode())
-    bare, ours, theirs = (build_sender(interface, each, sent) for each in (UNPROTECTED, OURS, PEER))
-    return lambda: ours() - bare(), lambda: theirs() - bare()
+    return build_sender(interface, OURS, sent), build_sender(interface, PEER, sent)
