@@ -424,7 +424,7 @@ class TestRaces:
             holder = crowd.start(hold)
             assert done.wait(30)
             waits = crowd.start(waiting)
-            until_waiting(containing="idempotency_key_in_flight")
+            until_waiting(containing="idempotency_key")
             commit.set()
             holder.result(30)
             return waits.result(30)

@@ -127,7 +127,7 @@ def test_a_second_tab_expires_the_first_session_whose_late_event_frees_nothing(s
 def test_no_session_begins_for_an_order_whose_debit_is_pending(shop):
     session = shop.start()
     shop.stripe.complete(session, "unpaid")
-    assert press_pay(shop) == session["success_url"]
+    assert press_pay(shop) == f"{session['success_url']}?old-tab"
     assert_order("paying", shipments=0)
     assert shop.stripe.posts == ["session"]
 
@@ -136,7 +136,7 @@ def test_no_session_begins_for_an_order_whose_debit_is_pending(shop):
 def test_no_session_begins_unless_stripe_has_expired_the_one_before(shop, fault):
     session = shop.start()
     shop.stripe.faults["expire"] = [fault]
-    assert press_pay(shop) == session["success_url"]
+    assert press_pay(shop) == f"{session['success_url']}?old-tab"
     assert shop.stripe.all("checkout.session") == [session]
 
 

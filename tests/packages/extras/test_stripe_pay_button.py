@@ -473,7 +473,7 @@ def decide_that_the_call_failed(store):
     waiting = IdempotencyKey.objects.filter(lease_expires_at__isnull=False)
     url = reverse("admin:django_idempotency_idempotencykey_failed", args=[waiting.get().pk])
     form = store.browser.get(url).context["form"]
-    response = store.browser.post(url, {**form.initial, "reason": "It was refunded by hand."})
+    response = store.browser.post(url, {**form.initial, "reason": "It was refunded by hand.", "confirmed": "1"})
     assert response.status_code == 302
 
 
