@@ -157,7 +157,7 @@ def post(key, path, body, content_type, pause_in="", if_match=None):
     headers = {"Idempotency-Key": key}
     if if_match:
         headers["If-Match"] = if_match
-    with patch.dict(os.environ, SHOP_PAUSES_IN=pause_in):
+    with patch.object(effects, "pauses_in", pause_in):
         response = _client().generic("POST", path, body, content_type, headers=headers)
     return {
         "status": response.status_code,
@@ -180,7 +180,7 @@ def post_and_die(step, **request):
     if child := os.fork():
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     try:
-        os.environ["SHOP_DIES_IN"] = step
+        effects.dies_in = step
         print(post(**request), flush=True)
     finally:
         os._exit(1)
