@@ -67,6 +67,12 @@ def test_a_failed_part_leaves_its_report_and_has_the_last_line(run, tmp_path):
     assert (tmp_path / "build/ci/second.log").read_text() == "1 failed, 2 passed in 0.3s\n"
 
 
+def test_the_end_of_the_output_names_the_failed_tests(run):
+    named = "ERROR tests/test_a.py::test_one - OSError\nFAILED tests/test_b.py::test_two\n"
+    finished = run(second=f"printf '{named}'; echo 'SKIPPED [1] tests/test_c.py:3'; false")
+    assert finished.stdout.endswith(f"in all\n{named}")
+
+
 def test_ci_runs_only_the_named_part(run):
     finished = run("second")
     assert (finished.returncode, read_results(finished)) == (0, {"second": "passed"})
