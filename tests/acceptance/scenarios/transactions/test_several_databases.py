@@ -236,3 +236,16 @@ def test_the_first_database_commits_first_as_with_atomic_requests(site, other, i
         assert site.send(None, to=to).status_code == 200
         assert committed == ["default", other], to
         committed.clear()
+
+
+def test_a_connection_that_the_handler_has_closed_is_left_closed(site, other):
+    """After a 400, that connection is asked whether ``abs`` is a stored function, which might have written."""
+
+    def handle(call):
+        with contextlib.closing(temporary), temporary.cursor() as cursor:
+            cursor.execute("SELECT abs(-1)")
+        return Reply(400)
+
+    with contextlib.closing(connections.create_connection(other)) as temporary:
+        site.add(viewset(Handling(handle), {}))
+        assert (site.send().status_code, temporary.connection) == (400, None)
