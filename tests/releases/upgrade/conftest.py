@@ -118,6 +118,11 @@ def from_format_11(release, folder):
 
 
 @pytest.fixture(scope="module")
+def from_format_12(release, folder):
+    yield from _deploy_beside(release(12), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(scope="module")
 def from_latest_release(release, folder):
     yield from _deploy_beside(release("latest"), folder, [*cases.FUNCTIONS, "typed"])
 

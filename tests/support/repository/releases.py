@@ -22,6 +22,7 @@ RELEASES = {
     "2.0.0": "e5981286315971cb6678a97188ba8e317987973a",
     "3.0.0": "6ce476604d1f296ff05cbae1db73e9a608109853",
     "4.0.0": "2fd09a473bece0a543e21246df1b4c2d85f21718",
+    "5.0.0": "9c063617418dc047c679d870d971759cf6b18468",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -39,6 +40,7 @@ FORMATS = {
     9: RELEASES["2.0.0"],
     10: RELEASES["3.0.0"],
     11: RELEASES["4.0.0"],
+    12: RELEASES["5.0.0"],
 }
 
 
