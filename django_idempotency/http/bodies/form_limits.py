@@ -12,7 +12,6 @@ from django.http import HttpRequest
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 
 from ...core.fingerprint import FORM, MULTIPART
-from ...internals.django.plain_files import boundary_of
 from ...keys import SkippingHandler
 
 FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
@@ -51,6 +50,10 @@ def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], b
 
 def has_own_parser(request: HttpRequest) -> bool:
     return request.content_type == MULTIPART and request.multipart_parser_class is not MultiPartParser
+
+
+def boundary_of(request: HttpRequest) -> bytes:
+    return f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
 
 
 class LimitedParts:

@@ -1,14 +1,14 @@
-"""A form has the same fingerprint and key, whether its plain files are taken out or Django's parser reads them."""
+"""Generated uploads keep the fingerprints and keys that 5.0.0 gave them, because stored records have those."""
 
+import hashlib
 import random
 
 import pytest
 from django.test import RequestFactory
 
 from django_idempotency import keys
-from django_idempotency.http.bodies import multipart as parsing
+from django_idempotency.core.fingerprint import Content, FingerprintRules, fingerprint
 from django_idempotency.http.bodies.reading import read_body
-from django_idempotency.internals.django.plain_files import take_out_files
 from tests.support.sending.multipart import multipart
 
 pytestmark = pytest.mark.wide
@@ -44,17 +44,27 @@ def find_key(form):
         return str(error)
 
 
-def test_taking_out_plain_files_changes_no_fingerprint(monkeypatch, settings):
+def take_fingerprint(form):
+    return fingerprint(Content("POST", "user:1", read_body(post(form))), FingerprintRules()).hex()
+
+
+def digest_of_forms(read):
+    found = [read(build_form(random.Random(seed))) for seed in range(600)]
+    return hashlib.sha256(repr(found).encode()).hexdigest()[:32]
+
+
+def test_uploads_have_the_fingerprints_of_5_0_0(settings):
     settings.DATA_UPLOAD_MAX_NUMBER_FILES = 4
-    forms = [build_form(random.Random(seed)) for seed in range(600)]
-    assert sum(bool(take_out_files(post(form), form[0])[1]) for form in forms) > 200
-    bodies = [read_body(post(form)) for form in forms]
-    monkeypatch.setattr(parsing, "_LARGEST_IN_MEMORY", 0)
-    assert bodies == [read_body(post(form)) for form in forms]
+    assert digest_of_forms(take_fingerprint) == "a51b7efd5278097d342f6c685df3c187"
 
 
-def test_taking_out_plain_files_changes_no_key(monkeypatch):
-    forms = [build_form(random.Random(seed)) for seed in range(600)]
-    found = [find_key(form) for form in forms]
-    monkeypatch.setattr(keys, "take_out_files", lambda request, chunk: (chunk, []))
-    assert found == [find_key(form) for form in forms]
+def test_uploads_have_the_keys_of_5_0_0():
+    assert digest_of_forms(find_key) == "03cf3433f6af3332b386f789d2b58732"
+
+
+def test_a_file_that_django_drops_from_a_broken_form_is_not_compared():
+    """5.0.0 compared it, so the retry of such a form gets 422 across the upgrade."""
+    body, content_type = multipart([("note", "a")], [("scan", "a.pdf", "image/png", b"AAAA")], "edge")
+    form = body.removesuffix(b"--\r\n"), content_type
+    assert not post(form).FILES
+    assert read_body(post(form)).files == ()
