@@ -9,7 +9,7 @@ from functools import cache, wraps
 from django.core.mail.backends.base import BaseEmailBackend
 
 from ..internals.loggers import is_logging
-from .base import find_current_claim, note_effect
+lazy from .base import find_current_claim, note_effect
 
 
 @cache  # ready() can run twice.

@@ -13,8 +13,8 @@ from django.forms.utils import ErrorList
 from django.http import HttpRequest, HttpResponse, QueryDict
 from django.template import loader
 
-from ..claims.base import Claim, find_current_claim
-from ..internals.django.responses import has_been_validated
+lazy from ..claims.base import Claim, find_current_claim
+lazy from ..internals.django.responses import has_been_validated
 
 
 def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> list[bool]:

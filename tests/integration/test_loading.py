@@ -1,4 +1,4 @@
-"""A web worker with only the mixin imports no feature, and the admin adds little to that."""
+"""A project with only the mixin imports no feature, to start, to check or to serve. The admin adds little to that."""
 
 import json
 import os
@@ -42,6 +42,61 @@ def test_a_plain_request_and_its_retry_import_nothing_that_only_special_cases_ne
     assert f"{PACKAGE}.claims.atomic" in modules
     ours = ("claims.leased", "drf.compact", "http.sessions.keeping", "transactions.statement_logs")
     assert not {"http_sf", "rest_framework.versioning", *(f"{PACKAGE}.{name}" for name in ours)}.intersection(modules)
+
+
+SET_UP = """
+import django, django.conf
+django.conf.settings.configure(
+    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+)
+django.setup()
+"""
+
+CHECK = """
+from django.core.management import call_command
+from tests.support.sites import small_project
+small_project.start("django_idempotency", {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"})
+call_command("check")
+"""
+
+
+def list_imported(code, folder=ROOT):
+    command = [sys.executable, "-c", f"{code}\nimport sys; print(*sys.modules)"]
+    environment = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
+    output = subprocess.check_output(command, cwd=folder, env=environment | {"PYTHONPATH": str(ROOT)}, text=True)
+    return output.splitlines()[-1].split()
+
+
+def select_below(modules, *parents):
+    return [name for name in modules if name.startswith(tuple(f"{PACKAGE}.{each}" for each in parents))]
+
+
+def test_django_is_set_up_without_the_code_of_a_claim():
+    modules = list_imported(SET_UP)
+    assert f"{PACKAGE}.claims.queue_calls" in modules
+    assert select_below(modules, "checks", "claims.base", "storage", "transactions", *FOLDERS) == []
+    assert "msgspec" not in modules
+
+
+def test_the_checks_import_no_feature_that_the_project_does_not_use():
+    modules = list_imported(CHECK)
+    assert f"{PACKAGE}.checks.views" in modules
+    # Django's search for each app's module `operations` finds ours too, which has only lazy imports.
+    features = select_below(modules, "checks.databases", "functions", "outbound", *FOLDERS)
+    assert features == [f"{PACKAGE}.operations"]
+
+
+def test_the_checks_find_an_operation_that_only_the_module_of_an_app_declares(tmp_path):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/operations.py").write_text(
+        "from datetime import timedelta\n"
+        "from django_idempotency.operations import operation\n"
+        "operation('shop.pay', call_timeout=timedelta(days=1))(lambda op: op.finish(dict))\n"
+    )
+    check = "from django.core import checks; assert 'django_idempotency.W040' in [m.id for m in checks.run_checks()]"
+    modules = list_imported(SET_UP.replace("INSTALLED_APPS=[", "INSTALLED_APPS=['shop', ") + check, tmp_path)
+    assert "shop.operations" in modules
 
 
 def count_lines_after_a_request():

@@ -16,9 +16,9 @@ from typing import Any
 
 from django.db import Error as DatabaseFailure
 
-from ...claims.base import find_outermost_claim
-from ...claims.transactional import TransactionalClaim
 from ...internals.django.signals import Receiver
+lazy from ...claims.base import find_outermost_claim
+lazy from ...claims.transactional import TransactionalClaim
 lazy from ...transactions.watching import WriteAttempts, watch_connections
 
 logger = logging.getLogger("django_idempotency")

@@ -10,10 +10,10 @@ from typing import Any
 from django.contrib.auth.signals import user_logged_in
 from django.dispatch import receiver
 
-from ...claims.base import find_current_claim
 from ...core.policy import UNSAFE_METHODS
-from ...core.scope import endpoint_of
-from ...notices import warn_once
+lazy from ...claims.base import find_current_claim
+lazy from ...core.scope import endpoint_of
+lazy from ...notices import warn_once
 
 
 @receiver(user_logged_in)
