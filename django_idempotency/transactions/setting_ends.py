@@ -124,7 +124,9 @@ class SettingEnds:
         text = as_text(sql, self._connection)
         if may_change(text):
             params = list(params or ()) if many else params
-            self._note(self._find_names(sql, params, many) - own, self._added)
+            # An earlier statement of this block may have read the values to which these settings return.
+            known = self._repeated & self._replaced.keys() if self._is_in_block() else set()
+            self._note(self._find_names(sql, params, many) - own - known, self._added)
         return execute(sql, params, many, context)
 
     def _sort_added(self, text: str) -> None:

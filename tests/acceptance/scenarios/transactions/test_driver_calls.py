@@ -11,6 +11,7 @@ from django.test.utils import CaptureQueriesContext
 from django_idempotency.notices import forget_warnings
 from tests.acceptance.scenarios.site import assert_replays, effect, rows
 from tests.acceptance.scenarios.ways import Reply, viewset
+from tests.support.databases.observers import tracing_by_subclass
 
 pytestmark = [
     pytest.mark.usefixtures("committed"),
@@ -103,22 +104,7 @@ def test_the_log_of_queries_shows_the_statements_of_the_view(site, mode):
     assert [(sql.split()[0], ";" in sql) for sql in shown] == [("INSERT", False)] * 2
 
 
-@pytest.fixture
-def traced(monkeypatch):
-    """Collect the statements as OpenTelemetry does: by a subclass of the cursor."""
-    seen = []
-    connection.ensure_connection()
-
-    class Traced(connection.connection.cursor_factory):
-        def execute(self, query, *arguments, **options):
-            seen.append(query)
-            return super().execute(query, *arguments, **options)
-
-    monkeypatch.setattr(connection.connection, "cursor_factory", Traced)
-    return seen
-
-
-def test_a_tracer_sees_the_statements_of_the_view_and_few_savepoints(site, mode, traced):
+def test_a_tracer_sees_the_statements_of_the_view_and_few_savepoints(site, mode):
     def handle(call):
         for number in range(20):
             Group.objects.create(name=f"{number}")
@@ -127,7 +113,8 @@ def test_a_tracer_sees_the_statements_of_the_view_and_few_savepoints(site, mode,
         return Reply(201)
 
     site.add(viewset(handle, {"mode": mode}))
-    assert site.send().status_code == 201
+    with tracing_by_subclass() as traced:
+        assert site.send().status_code == 201
     assert [sql.split()[0] for sql in traced if "auth_group" in sql] == ["INSERT"] * 20
     assert len({sql for sql in traced if sql.startswith("SAVEPOINT")}) <= 3
 

@@ -10,13 +10,14 @@ from dataclasses import dataclass
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import connections
+from django.db import connection, connections
 
 from django_idempotency import IdempotencyMode
 from tests.acceptance.scenarios.generated_views import SECOND, VIEWS, Generator, UnreviewedGenerator, World, take_tasks
 from tests.acceptance.scenarios.kinds_of_write import prepare_rows, read_rows, stored_routines
 from tests.acceptance.scenarios.site import REPLAYED, problem
 from tests.acceptance.scenarios.ways import WAYS
+from tests.support.databases.observers import OF_GENERATORS
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +36,20 @@ def task(worker):
     return task
 
 
+@pytest.fixture(params=["unobserved", *OF_GENERATORS])
+def observed(request, project):
+    if request.param not in OF_GENERATORS:
+        yield
+        return
+    if connection.vendor != "postgresql":
+        pytest.skip("only on PostgreSQL does a savepoint travel with its write")
+    with OF_GENERATORS[request.param]() as seen:
+        yield
+    assert any(str(sql).startswith("INSERT") for sql in seen)
+
+
 @pytest.mark.wide
+@pytest.mark.usefixtures("observed")
 def test_a_key_changes_neither_rows_nor_tasks_and_a_retry_adds_none(site, case, worker, task, in_atomic_requests):
     for seed in range(VIEWS):
         made = Generator(seed, task)
