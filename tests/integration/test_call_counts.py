@@ -14,8 +14,8 @@ from django.db import connection
 from tests.support.repository.releases import ROOT
 
 CALLS = {
-    "sqlite": {"fresh": 401, "ten blocks": 645, "replay": 280},
-    "postgresql": {"fresh": 364, "ten blocks": 755, "replay": 279},
+    "sqlite": {"fresh": 402, "ten blocks": 646, "replay": 279, "GET": 34},
+    "postgresql": {"fresh": 367, "ten blocks": 759, "replay": 280, "GET": 34},
 }
 
 TOLERANCE = 0.03

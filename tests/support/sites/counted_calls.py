@@ -1,4 +1,4 @@
-"""Print how many calls into the package three requests make: ``python -m tests.support.sites.counted_calls DATABASE``.
+"""Print how many calls into the package four requests make: ``python -m tests.support.sites.counted_calls DATABASE``.
 
 DATABASE is its settings as JSON. The process is new, so no earlier test has filled a cache or connected a receiver.
 """
@@ -19,6 +19,7 @@ from . import small_project
 
 def add_view_with_blocks():
     from django.contrib.auth.models import Group
+    from rest_framework.response import Response
 
     viewset = small_project.urlpatterns[0].callback.cls
 
@@ -30,15 +31,18 @@ def add_view_with_blocks():
             with transaction.atomic():
                 return super().create(request)
 
-    small_project.urlpatterns.append(path("blocks/", Blocks.as_view({"post": "create"})))
+        def list(self, request):
+            return Response([])
+
+    small_project.urlpatterns.append(path("blocks/", Blocks.as_view({"get": "list", "post": "create"})))
 
 
-def count_calls(application, address, make_key):
+def count_calls(send):
     counts = []
     for _ in range(4):  # The first request fills caches, and any other may be the one that renews a cache.
         with recorded() as trace:
-            status, _ = small_project.post(application, make_key(), address)
-        assert status == 201
+            status, _ = send()
+        assert status in (200, 201)
         counts.append(len(trace.calls))
     return min(counts)
 
@@ -51,9 +55,10 @@ def main(database):
     used_key = str(uuid4())
     small_project.post(application, used_key)
     counts = {
-        "fresh": count_calls(application, "/groups/", lambda: str(uuid4())),
-        "ten blocks": count_calls(application, "/blocks/", lambda: str(uuid4())),
-        "replay": count_calls(application, "/groups/", lambda: used_key),
+        "fresh": count_calls(lambda: small_project.post(application, str(uuid4()))),
+        "ten blocks": count_calls(lambda: small_project.post(application, str(uuid4()), "/blocks/")),
+        "replay": count_calls(lambda: small_project.post(application, used_key)),
+        "GET": count_calls(lambda: small_project.get(application, "/blocks/")),
     }
     print(json.dumps(counts), flush=True)
     os._exit(0)  # The counts of outcomes need not be written.

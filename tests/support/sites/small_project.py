@@ -111,14 +111,20 @@ def post(application, key, address="/groups/"):
     environ = {
         "REQUEST_METHOD": "POST",
         "PATH_INFO": address,
-        "HTTP_HOST": "shop",
         "HTTP_IDEMPOTENCY_KEY": key,
         "CONTENT_TYPE": "application/json",
         "CONTENT_LENGTH": "2",
         "wsgi.input": io.BytesIO(b"{}"),
-        "wsgi.url_scheme": "http",
     }
-    answer = application(environ, lambda status, headers: None)
+    return send(application, environ)
+
+
+def get(application, address):
+    return send(application, {"REQUEST_METHOD": "GET", "PATH_INFO": address, "wsgi.input": io.BytesIO()})
+
+
+def send(application, environ):
+    answer = application(environ | {"HTTP_HOST": "shop", "wsgi.url_scheme": "http"}, lambda status, headers: None)
     answer.close()
     return [answer.status_code, answer.content.decode()]
 
