@@ -86,6 +86,7 @@ class HandlerResult(NamedTuple):
     :param may_be_corrected: a request with other content may take the key of this refusal.
     :param is_stream: the response is a stream that ``record`` consumes, so it cannot be sent if ``record`` fails.
     :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
+    :param brings_new_key: the response is a form's page of errors, whose form has another key than the request.
     """
 
     status: int
@@ -98,6 +99,7 @@ class HandlerResult(NamedTuple):
     may_be_corrected: bool = False
     is_stream: bool = False
     action_without_writes: Callable[[], Action] | None = None
+    brings_new_key: bool = False
 
 
 class Reporter(NamedTuple):

@@ -1,11 +1,12 @@
 """Generated visits of a form: a seed chooses a shop, and what its customer does there.
 
 The customer knows only what she means to order. After each of her steps, exactly that must have been ordered and
-mailed, once.
+mailed, once. Her browser takes each key from the page that it was sent.
 """
 
+import re
 from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import count
 from random import Random
 from typing import NamedTuple
@@ -30,7 +31,14 @@ from tests.support.timing.crowds import Crowd
 
 from .site import REPLAYED, effect
 
-TEMPLATES = {"form.html": "{{ form.errors }}", "thanks.html": "Thank you"}
+TEMPLATES = {
+    "page.html": "{% load idempotency %}<form>{% idempotency_key %}{{ form.errors }}</form>",
+    "fragment.html": "{{ form.errors }}",
+    "thanks.html": "Thank you",
+}
+
+RUN = "Run"
+"""This header numbers the runs of the view."""
 
 
 class OrderForm(forms.Form):
@@ -63,7 +71,9 @@ class Shop(NamedTuple):
     before_validation: str
     """``locks`` a row, or ``writes`` as a captcha does that deletes its challenge."""
     page_stays: bool
-    """As with htmx. Otherwise, a page with errors is a new one in the history, and has a new key."""
+    """As with htmx, which gets the errors in a fragment. Otherwise, they come on a new page, with a new key."""
+    resubmits: bool
+    """After Back, the browser has not kept a page of errors, and sends its request again."""
     has_forms_js: bool
     sends_time: bool
     """A script puts the time of each click into a field."""
@@ -81,23 +91,40 @@ class Shop(NamedTuple):
             effects=random.choice(["order", "mail", "order and mail"]),
             redirects=toss(0.3),
             before_validation=random.choice(["", "", "locks", "writes"]),
-            page_stays=toss(0.7),
+            page_stays=toss(),
+            resubmits=toss(0.7),
             has_forms_js=toss(0.3),
             sends_time=toss(0.3),
         )
 
-    def make_view(self):
+    @property
+    def replays_errors(self):
+        """The manual says that errors without a write release the key in a fragment, and in PHASED mode."""
+        return self.mode is IdempotencyMode.AT_MOST_ONCE or not (self.page_stays or self.mode is IdempotencyMode.PHASED)
+
+    @property
+    def errors_spend_key(self):
+        """The manual says that a key is spent once its view has written, or has run in AT_MOST_ONCE mode."""
+        has_written = self.before_validation == "writes" and self.mode is not IdempotencyMode.PHASED
+        return has_written or self.mode is IdempotencyMode.AT_MOST_ONCE
+
+    def make_view(self, texts):
+        runs = count()
         policy = {} if self.has_login else {"scope": lambda request: "a guest"}
         if self.mode is IdempotencyMode.PHASED:  # There, a success without an operation needs a rule.
             policy["outcomes"] = OutcomeRules(by_status={204: Decision.RELEASE})
 
         @idempotent_view(key=from_form, mode=self.mode, endpoint="order", **policy)
         def view(request):
-            return self.serve(request)
+            response = self.serve(request, texts)
+            response[RUN] = next(runs)
+            return response
 
         return login_required(view) if self.has_login else view
 
-    def serve(self, request):
+    def serve(self, request, texts):
+        if request.method == "GET":
+            return render(request, "page.html")
         if "validate" in request.POST:
             status = 204 if self.mode is IdempotencyMode.PHASED else 200
             return HttpResponse(OrderForm(request.POST).errors.as_text(), status=status)
@@ -109,7 +136,12 @@ class Shop(NamedTuple):
         show = render if self.uses_render else TemplateResponse
         form = OrderForm(request.POST)
         if not form.is_valid():
-            return show(request, "form.html", {"form": form})
+            name = request.POST["name"]
+            if name.startswith("partly"):  # As in an import, whose good rows are saved.
+                act(name, self.effects)
+            elif name.startswith("unconfirmed"):  # An SMS with a code, which leaves no trace in the database.
+                texts.append(name)
+            return show(request, "fragment.html" if self.page_stays else "page.html", {"form": form})
         if self.mode is IdempotencyMode.PHASED:
             act_in_operation(name=form.cleaned_data["name"], effects=self.effects)
             return redirect("/thanks/")
@@ -125,24 +157,35 @@ def is_replayed_validation(response):
     return REPLAYED in response and not is_thanks(response)
 
 
+def read_key(response):
+    found = re.search(r'name="_idempotency_key" value="([^"]+)"', response.text)
+    return found and found[1]
+
+
 @dataclass
 class Page:
     key: str
     name: str = ""
+    submission: dict | None = None
+    """The fields of the POST that this page has answered."""
     sent: str | None = None
     """The name at the last click on the button."""
     ordered: str | None = None
     """The name that was ordered under the key."""
-    was_validated: bool = False
+    key_of_script: str | None = None
+    """The key that forms.js has made, which it also restores after Back."""
+    is_spent: bool = False
+    """Whether the manual lets a request other than an order use the key up."""
 
 
 class Visit:
-    def __init__(self, shop, random, site):
-        self.shop, self.random = shop, random
+    def __init__(self, shop, random, site, texts):
+        self.shop, self.random, self.texts = shop, random, texts
         self.cookies = site.client("ann").cookies
         self.numbers = count()
         self.history = []
         self.intended = []
+        self.intended_texts = []
         self.steps = []
         self.surprises = []  # They are reported after the effects, which matter more.
         self.open_anew()
@@ -154,6 +197,11 @@ class Visit:
     def play(self):
         steps = [self.validate, self.validate, self.send_wrong, self.send_wrong, self.let_captcha_expire]
         steps += [self.order, self.order, self.send_again, self.go_back, self.open_anew]
+        steps += [self.correct_and_come_back]
+        if self.shop.mode is not IdempotencyMode.PHASED:  # There, only an operation may act.
+            steps += [self.send_partly_right]
+        if self.shop.replays_errors and not self.shop.sends_time:  # Only equal clicks are known to be one.
+            steps += [self.ask_for_code]
         for step in (*self.random.choices(steps, k=self.random.randint(2, 7)), self.order):
             self.steps.append(step.__name__)
             step()
@@ -162,6 +210,7 @@ class Visit:
             for kind, done in (("order", ordered), ("mail", mailed)):
                 intended = self.intended if kind in self.shop.effects else []
                 assert sorted(done) == sorted(intended), self.describe(f"{kind}: {done} for {intended}")
+            assert self.texts == self.intended_texts, self.describe(f"SMS: {self.texts} for {self.intended_texts}")
             assert not self.surprises, self.describe(self.surprises)
 
     def describe(self, fault):
@@ -170,20 +219,28 @@ class Visit:
     # The steps of the customer.
 
     def open_anew(self):
-        self.history.append(Page(str(uuid4())))
+        self.history.append(Page(read_key(self.make_client().get("/things/"))))
 
     def go_back(self):
         if len(self.history) > 1:
             self.history.pop()
+            self.load_again()
+
+    def correct_and_come_back(self):
+        """After the order, Back leads to the page of errors, where she makes the same correction."""
+        self.send_wrong()
+        self.order()
+        self.load_again()
+        self.send_again()
 
     def validate(self):
         """A script sends a field to the view, perhaps with a value that it has sent before."""
         self.page.name = self.random.choice(["right", "wrong"])
-        first, again = self.post(validate="name"), self.post(validate="name")
+        first, again = (self.post(self.fill_in(validate="name")) for _ in range(2))
         if self.is_key_spent():
             self.expect_refusal([each for each in (first, again) if not is_replayed_validation(each)])
             return
-        self.page.was_validated = True
+        self.page.is_spent = self.shop.mode is IdempotencyMode.AT_MOST_ONCE
         self.expect([first], lambda each: each.status_code in (200, 204))
         if self.shop.mode is not IdempotencyMode.PHASED and not self.shop.sends_time:
             self.expect([again], lambda each: REPLAYED in each)  # The view may have called another system.
@@ -192,12 +249,25 @@ class Visit:
         self.type_in("wrong")
         self.expect_errors(self.click())
 
+    def send_partly_right(self):
+        self.type_in("partly right")
+        clicks = self.click()
+        if not self.is_key_spent():
+            self.intended.append(self.page.name)
+        self.expect_errors(clicks, has_acted=True)
+
+    def ask_for_code(self):
+        self.type_in("unconfirmed")
+        clicks = self.click()
+        if not self.is_key_spent():
+            self.intended_texts.append(self.page.name)
+        self.expect_errors(clicks)
+
     def let_captcha_expire(self):
         """The customer solves it again, and sends the same fields, because its token is not compared."""
         self.type_in("right")
         self.expect_errors(self.click(captcha="expired"))
-        # The manual says that a refused request does not run again if it has written or locked, or may have acted.
-        if self.shop.before_validation or self.shop.mode is IdempotencyMode.AT_MOST_ONCE:
+        if self.is_key_spent():  # She must change the form to get a new key from forms.js.
             self.type_in("right")
         self.send_right()
 
@@ -216,6 +286,14 @@ class Visit:
 
     # What the browser does, and what the customer expects.
 
+    def load_again(self):
+        page = self.page
+        # The manual says that in PHASED mode a resubmission brings a new key, and that a constraint must stop its order.
+        if page.submission and self.shop.resubmits and self.shop.replays_errors:
+            response = self.post(page.submission)
+            self.expect([response], read_key)
+            page.key = read_key(response)
+
     def type_in(self, word):
         self.page.name = f"{word} {next(self.numbers)}"
 
@@ -229,20 +307,21 @@ class Visit:
         self.intended.append(self.page.name)
 
     def is_key_spent(self):
-        """The manual says that a key serves one order, and that no 200 gives way in AT_MOST_ONCE mode."""
-        is_validation_recorded = self.page.was_validated and self.shop.mode is IdempotencyMode.AT_MOST_ONCE
-        return self.page.ordered is not None or is_validation_recorded
+        return self.page.ordered is not None or self.page.is_spent
 
     def expect_refusal(self, responses):
         self.surprises += [each for each in responses if each.status_code not in (422, 410)]  # Ten 422s lock the key.
 
-    def expect_errors(self, responses):
+    def expect_errors(self, responses, has_acted=False):
         if self.is_key_spent():
             self.expect_refusal(responses)
             return
         self.expect(responses, lambda each: b"errorlist" in each.content)
-        if not self.shop.page_stays:
-            self.history.append(replace(self.page, key=str(uuid4()), sent=None, was_validated=False))
+        self.page.is_spent = has_acted or self.shop.errors_spend_key
+        # Of two clicks at the same time, the browser shows the response to the one that has arrived later.
+        shown = max(responses, key=lambda each: int(each.get(RUN, -1)))
+        if key := read_key(shown):
+            self.history.append(Page(key, self.page.name, shown.submission))
 
     def expect(self, responses, is_wanted):
         """The manual says that a second click can get 422 if it has another time than the first."""
@@ -256,28 +335,38 @@ class Visit:
         """Click once or twice, and return the responses."""
         page = self.page
         if self.shop.has_forms_js and page.sent not in (None, page.name):
-            page.key, page.ordered, page.was_validated = str(uuid4()), None, False
+            page.key_of_script, page.ordered, page.is_spent = str(uuid4()), None, False
         page.sent = page.name
         how = self.random.choice(["once", "once", "twice", "twice at the same time"])
         self.steps.append(how)
         if how == "twice at the same time" and connection.vendor != "sqlite":  # SQLite has one writer.
             with Crowd(2) as crowd:
-                return crowd.at_once(2, lambda: self.post(captcha))
-        return [self.post(captcha) for _ in range(1 if how == "once" else 2)]
+                return crowd.at_once(2, lambda: self.post(self.fill_in(captcha)))
+        return [self.post(self.fill_in(captcha)) for _ in range(1 if how == "once" else 2)]
 
-    def post(self, captcha="solved", **fields):
-        fields |= {"_idempotency_key": self.page.key, "name": self.page.name, "h-captcha-response": captcha}
+    def fill_in(self, captcha="solved", **fields):
+        key = self.page.key_of_script or self.page.key
+        fields |= {"_idempotency_key": key, "name": self.page.name, "h-captcha-response": captcha}
         if self.shop.sends_time:
             fields["time"] = uuid4()
+        return fields
+
+    def post(self, fields):
+        response = self.make_client().post("/things/", fields)
+        response.submission = fields
+        return response
+
+    def make_client(self):
         client = Client()
         client.cookies = deepcopy(self.cookies)
-        return client.post("/things/", fields)
+        return client
 
 
 def play_visit(seed, site, in_atomic_requests):
     random = Random(seed)
     shop = Shop.choose(random)
     in_atomic_requests(shop.atomic_requests)
-    site.add(shop.make_view())
+    texts = []
+    site.add(shop.make_view(texts))
     mail.outbox.clear()
-    Visit(shop, random, site).play()
+    Visit(shop, random, site, texts).play()

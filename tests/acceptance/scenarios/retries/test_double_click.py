@@ -48,9 +48,9 @@ def clock(settings, monkeypatch):
     return clock
 
 
-def click(**fields):
+def click(accept="*/*", **fields):
     try:
-        return Client().post("/", {"_idempotency_key": "the-key-of-this-form", **fields})
+        return Client().post("/", {"_idempotency_key": "the-key-of-this-form", **fields}, headers={"Accept": accept})
     finally:
         connections.close_all()
 
@@ -94,7 +94,7 @@ def first_click(committed, settings, monkeypatch, request):
 @pytest.mark.parametrize("mode", IdempotencyMode)
 def test_a_second_click_gets_the_result_of_a_slow_view(first_click, clock, mode):
     with first_click(mode=mode) as finish:
-        clock.alarms[19] = finish
+        clock.alarms[7] = finish
         second = click()
     assert (second.status_code, "Idempotent-Replayed" in second) == (302, True)
 
@@ -110,17 +110,26 @@ def test_a_second_click_runs_if_the_first_releases_the_key(first_click, clock, m
 @pytest.mark.parametrize(
     ("policy", "seconds"),
     [
-        ({}, 20),
+        ({}, 8),
         ({"max_wait": timedelta(seconds=0.01)}, 1),
         ({"duplicates_wait": False}, 0),
         ({"key": from_body("_idempotency_key")}, 0),
-        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 20),
+        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 8),
     ],
     ids=["by default", "with max_wait", "without duplicates_wait", "no form", "no form, with duplicates_wait"],
 )
 def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, clock, mode, policy, seconds):
     with first_click(mode=mode, **policy):
         assert (click().status_code, clock.seconds) == (409, seconds)
+
+
+@pytest.mark.parametrize("mode", IdempotencyMode)
+def test_after_eight_seconds_a_second_click_is_asked_to_reload(first_click, clock, mode):
+    """A view of 17 seconds, which a duplicate may have to run after its wait, then ends before gunicorn's time-out."""
+    with first_click(mode=mode) as finish:
+        clock.alarms[17] = finish
+        second = click(accept="text/html")
+    assert (second.status_code, "reload this page" in second.text, clock.seconds) == (409, True, 8)
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL is asked who waits")

@@ -9,7 +9,7 @@ import pytest
 from django.db import connection, connections, transaction  # noqa: F401 - for skipif
 from django.http import HttpResponse, StreamingHttpResponse
 
-from django_idempotency.claims import claim_or_replay, corrections
+from django_idempotency.claims import claim_or_replay
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
 from tests.acceptance.scenarios.site import REPLAYED, effect, problem, rows
@@ -23,9 +23,9 @@ def order(request):
     name = request.POST["name"]
     if "Precognition" in request.headers:
         return HttpResponse(status=int(request.GET.get("status", 200)))
-    if name.startswith(("right", "counted")):
+    if name.startswith("right"):
         effect()
-    return HttpResponse(str(uuid4()), status=400 if name.startswith("counted") else 200)
+    return HttpResponse(str(uuid4()))
 
 
 @pytest.fixture
@@ -44,17 +44,6 @@ def test_a_form_orders_after_precognition_has_validated_it(site, send, mode, sta
         validated = send("right", f"?status={status}", precognition="true", precognition_validate_only=field)
         assert (validated.status_code, REPLAYED in validated) == (status, False)
     assert (send("right", f"?status={status}").status_code, rows()) == (200, 1)
-
-
-@wide
-def test_validations_neither_count_as_corrections_nor_free_a_refusal(site, send, mode, monkeypatch):
-    monkeypatch.setattr(corrections, "MOST_CORRECTIONS", 2)
-    site.add(idempotent_view(key=from_form, mode=mode)(order))
-    for refused in ("counted 1", "counted 2"):
-        assert send(refused).status_code == 400
-        assert [send(f"wrong {n}").status_code for n in range(4)] == [200] * 4
-    assert {problem(send(name)) for name in ("counted 1", "counted 2")} == {"key-reused"}
-    assert (send("right").status_code, rows()) == (200, 3)
 
 
 def change_session(request):
