@@ -1,7 +1,8 @@
 """One viewset in a web worker of its own: ``python small_project.py VARIANT DATABASE STEP``.
 
-DATABASE is its settings as JSON. The step is "migrate", "start", or a number of requests with one key. The last line
-of the output has their responses, the lines that the worker has imported of the variant's package, and all modules.
+DATABASE is its settings as JSON. The step is "setup", "start", the command "check" or "migrate", or a number of
+requests with one key. The last line of the output has their responses, the lines that the worker has imported of the
+variant's package, and all modules.
 
 If WITH_ADMIN is set in the environment, the project has Django's admin and its URLs.
 """
@@ -13,6 +14,7 @@ import sys
 from pathlib import Path
 from uuid import uuid4
 
+import django
 from django.conf import settings
 
 APPS = {
@@ -42,7 +44,7 @@ ADMIN_TEMPLATES = {
 urlpatterns = []
 
 
-def start(variant, database):
+def set_up(variant, database):
     settings.configure(
         ALLOWED_HOSTS=["shop"],
         DATABASES={"default": database},
@@ -53,18 +55,22 @@ def start(variant, database):
     )
     if APPS[variant]:
         settings.INSTALLED_APPS += [APPS[variant]]
-    with_admin = os.environ.get("WITH_ADMIN")
-    if with_admin:
+    if os.environ.get("WITH_ADMIN"):
         settings.INSTALLED_APPS += ADMIN_APPS
         settings.MIDDLEWARE += ADMIN_MIDDLEWARE
         settings.TEMPLATES = [ADMIN_TEMPLATES]
         settings.STATIC_URL = "/static/"
+    django.setup()
+
+
+def start(variant, database):
+    set_up(variant, database)
 
     from django.core.wsgi import get_wsgi_application
 
     application = get_wsgi_application()
     add_viewset(find_mixins(variant))
-    if with_admin:
+    if os.environ.get("WITH_ADMIN"):
         add_admin()
     return application
 
@@ -135,11 +141,11 @@ def count_lines(package):
 
 
 def main(variant, database, step):
-    application = start(variant, json.loads(database))
-    if step == "migrate":
+    application = (set_up if step == "setup" else start)(variant, json.loads(database))
+    if step in ("check", "migrate"):
         from django.core.management import call_command
 
-        call_command("migrate", verbosity=0)
+        call_command(step, verbosity=0)
     key = str(uuid4())
     answers = [post(application, key) for _ in range(int(step) if step.isdigit() else 0)]
     print(json.dumps({"answers": answers, "lines": count_lines(APPS[variant]), "modules": [*sys.modules]}), flush=True)
