@@ -14,9 +14,11 @@ from django import test
 from django.core import mail
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.http import HttpResponseBase
 
 from ...core.contexts import contextmanager
 from ...core.policy import UNSAFE_METHODS
+from ...core.request_outcomes import RequestOutcome
 from ...internals.django.testing import (
     as_blocks_of_test_case,
     atomic_of_test_case,
@@ -32,6 +34,7 @@ from .attempts import Attempt, judge_first, judge_retry
 from .findings import Finding, Result, add_finding, prepare_file
 from .handlers import find_urlconf, note_reached
 from .observing import current_attempt, observe, start_observing
+from .pages import note_forms_without_key
 
 _send = test.Client.request
 _send_async = test.AsyncClient.request
@@ -52,6 +55,7 @@ def _rehearse(client: test.Client, **environ: Any) -> object:
         first.response = _send(client, **environ)
         if isinstance(client, RetrySafetyClient) and within_test_environment():  # It sends its own retries.
             note_reached(first.find_match(), first.method)
+        _read_page(first.response)
         return first.response
     capturing = find_capturing_connections()
     send_again = None
@@ -69,7 +73,9 @@ def _rehearse(client: test.Client, **environ: Any) -> object:
 async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> object:
     first = Attempt(scope.get("method", "GET"))
     if not _is_rehearsed(client, first.method):
-        return await _send_async(client, **scope)
+        first.response = await _send_async(client, **scope)
+        await sync_to_async(_read_page)(first.response)
+        return first.response
     capturing = await sync_to_async(find_capturing_connections)()
     send_again = None
     if _may_add_queries(capturing):
@@ -102,13 +108,23 @@ def _copy_client[C: (test.Client, test.AsyncClient)](client: C) -> C:
 
 def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> object:
     """Add the request to the list, and give the test what the first attempt returned or raised."""
-    note_reached(first.find_match(), first.method)
+    is_protected = note_reached(first.find_match(), first.method)
+    if not is_protected and RequestOutcome.MISSING_KEY in first.outcomes:  # The view has made a request of its own.
+        first.endpoint, first.outcomes = None, set()
     endpoint = first.find_endpoint()
     if endpoint is not None:
         add_finding(Finding(endpoint, *_try_again(first, send_again)))
     if first.error is not None:
         raise first.error
+    _read_page(first.response)
     return first.response
+
+
+def _read_page(response: HttpResponseBase) -> None:
+    # Resolving the address of a form may query the database, by a converter, and the test may count that query.
+    if within_test_environment():
+        with without_capturing(find_capturing_connections()):
+            note_forms_without_key(response)
 
 
 def _try_again(first: Attempt, send_again: Callable[[], Any] | None) -> tuple[Result, str]:

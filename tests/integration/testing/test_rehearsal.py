@@ -29,7 +29,7 @@ EXPECTED = {
     "echo:POST": "replayed",
     "Orders:counted:POST": "not tried: its test counts or logs queries; IDEMPOTENCY_REHEARSE=all tries it uncounted",
     "Orders:invalid:POST": "not tried: no request succeeded",
-    "form:POST": "not tried: it does not read its key from the Idempotency-Key header",
+    "form:POST": "replayed",
     "Orders:destroy:DELETE": "replayed",
     "unprotected:POST": "ran twice: 200, then 200; it is not protected",
     "visit:POST": "ran twice: 200, then 200; it is not protected",
@@ -88,7 +88,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 7 replayed, 9 not tried, 2 ran twice, " in listing
+    assert "Endpoints: 8 replayed, 8 not tried, 2 ran twice, " in listing
     assert "Orders:durable:POST\n    warned: " in listing
 
 
@@ -148,6 +148,20 @@ def test_a_rehearsal_blames_no_transaction_in_at_most_once_mode(run):
         "Declining": "not tried: no request succeeded",
     }
     assert "Endpoints: 3 replayed, 4 not tried." in listing
+
+
+def test_a_rehearsal_tries_forms_and_names_the_pages_that_lack_the_tag(run):
+    listing = run("-m", "django", "test", "rehearsed.forms")
+    entries = dict(re.findall(r"forms\.(\w+):POST\n((?:    .*\n)+)", listing))
+    pages = {view: re.findall(r"on the page (\S+) has no", lines) for view, lines in entries.items()}
+    assert {view: named for view, named in pages.items() if named} == {
+        "pay": ["async", "button", "htmx", "second-form", "untagged"],
+        "by_header": ["plain"],
+    }
+    assert entries["order"].strip() == entries["relay"].strip() == "replayed"
+    assert "without a session" in entries["subscribe"]
+    assert "it is not protected" in entries["forward"]
+    assert "does not read its key" not in listing
 
 
 def test_ordinary_tests_of_healthy_views_pass_a_rehearsal_without_an_alarm(run):
