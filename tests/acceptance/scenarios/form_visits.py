@@ -288,7 +288,7 @@ class Visit:
 
     def load_again(self):
         page = self.page
-        # The manual says that in PHASED mode a resubmission brings a new key, and that a constraint must stop its order.
+        # The manual says that a resubmission brings a new key in PHASED mode, where a constraint must stop it.
         if page.submission and self.shop.resubmits and self.shop.replays_errors:
             response = self.post(page.submission)
             self.expect([response], read_key)

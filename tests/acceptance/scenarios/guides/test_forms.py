@@ -9,7 +9,7 @@ from django.contrib.auth.models import Group, User
 from django.contrib.messages import get_messages
 from django.forms import modelform_factory
 from django.http import HttpResponse, HttpResponseRedirect
-from django.shortcuts import redirect
+from django.shortcuts import redirect, render
 from django.urls import path, reverse
 from django.views.decorators.http import require_POST
 
@@ -22,6 +22,11 @@ from tests.support.repository.recipes import run_recipe
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 
 OrderForm = modelform_factory(Group, fields=["name"])
+
+
+def order_of_guide():
+    of_django = {"login_required": login_required, "redirect": redirect, "render": render}
+    return run_recipe("forms.md", "def order", OrderForm=OrderForm, **of_django).order
 
 
 @pytest.fixture
@@ -38,7 +43,7 @@ def assert_lead_to(location, first, second):
 
 
 def test_a_corrected_form_orders_once(site, click):
-    site.add(run_recipe("forms.md", "def order", OrderForm=OrderForm).order)
+    site.add(order_of_guide())
     assert b"required" in click(name="").content
     assert_lead_to("/thanks/", click(name="tea"), click(name="tea"))
     assert Group.objects.count() == 1
@@ -76,7 +81,7 @@ def told_again(protected):
 
 
 def test_the_second_click_gets_a_message_of_its_own(site, click):
-    order = run_recipe("forms.md", "def order", OrderForm=OrderForm).order
+    order = order_of_guide()
     site.add(told_again(order))
     told = [[str(message) for message in get_messages(click(name="tea").wsgi_request)] for _ in range(2)]
     assert told == [[], ["Your order was placed once."]]
