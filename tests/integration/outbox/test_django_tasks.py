@@ -1,5 +1,7 @@
 """A plain ``enqueue()`` of ``django.tasks`` waits for the COMMIT of a key."""
 
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
@@ -156,7 +158,7 @@ def leave_unsent(shop, act):
 
 
 def sweep():
-    StagedTask.objects.update(due_at=F("due_at") - timedelta(minutes=10))
+    StagedTask.objects.update(due_at=F("due_at") - timedelta(minutes=16))
     return send_due("default")
 
 
@@ -244,42 +246,39 @@ class TestSlowImmediateTasks:
     def test_a_sweep_leaves_them_to_their_request(self, shop, slow):
         counted = []
 
-        def take_five_seconds():
-            counted.append(sweep_elsewhere(seconds_later=5))
+        def take_ten_minutes():
+            counted.append(sweep_elsewhere(seconds_later=600))
 
         def act():
             if slow == "an earlier hook":
-                transaction.on_commit(take_five_seconds)
+                transaction.on_commit(take_ten_minutes)
             else:
-                steps["first"] = take_five_seconds
+                steps["first"] = take_ten_minutes
             self.start_both()
 
         post(shop, act)
         assert (counted, *runs) == ([{}], *self.IN_ORDER)
 
-    @pytest.mark.thorough
-    def test_a_sweep_leaves_them_to_their_request_after_an_hour_too(self, shop):
+    def test_a_sweep_leaves_one_that_a_hook_has_started_to_its_request(self, shop):
         counted = []
+        steps["first"] = lambda: counted.append(sweep_elsewhere(seconds_later=600))
+        post(shop, lambda: transaction.on_commit(partial(take_step.enqueue, "first")))
+        assert (counted, *runs) == ([{}], *self.IN_ORDER[:2])
 
-        def take_an_hour():
-            StagedTask.objects.update(due_at=F("due_at") - timedelta(hours=1))
-            due = StagedTask.objects.filter(due_at__lte=timezone.now())
-            eventually(lambda: not due.exists(), "the rows are hidden again")
-            counted.append(sweep_elsewhere(seconds_later=0))
+    def test_after_a_crash_they_wait_for_a_quarter_of_an_hour(self, shop):
+        leave_unsent(shop, self.start_both)
+        assert sweep_elsewhere(seconds_later=600) == {}
+        assert (sweep_elsewhere(seconds_later=300), *runs) == ({"tasks_sent": 2}, *self.IN_ORDER)
 
-        steps["first"] = take_an_hour
-        post(shop, self.start_both)
-        assert (counted, StagedTask.objects.count(), *runs) == ([{}], 0, *self.IN_ORDER)
+    @pytest.mark.thorough
+    def test_on_sqlite_one_can_read_work_and_save_in_one_block(self, tmp_path):
+        command = [sys.executable, "-m", "tests.support.sites.sqlite_slow_task", tmp_path / "db.sqlite3"]
+        done = subprocess.run(command, capture_output=True, text=True, check=True)
+        assert done.stdout.strip() == "201 ['invoiced']", done.stderr
 
     def test_a_sweep_runs_an_asynchronous_one(self, shop):
         leave_unsent(shop, lambda: async_receipt.enqueue("a"))
         assert (sweep(), runs) == ({"tasks_sent": 1}, ["a"])
-
-    def test_a_request_that_has_ended_hides_nothing(self, shop):
-        from django_idempotency.outbox import hiding
-
-        leave_unsent(shop, self.start_both)
-        assert not hiding._hiders()
 
     def test_one_that_hangs_in_a_sweep_holds_back_only_those_of_its_request(self, shop, monkeypatch):
         has_begun, may_end = threading.Event(), threading.Event()
