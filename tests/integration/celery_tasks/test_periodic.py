@@ -5,11 +5,11 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
-from celery import Celery
+from celery import Celery, Task
 from celery.beat import ScheduleEntry
 from celery.schedules import crontab
 from celery.signals import worker_process_shutdown
-from django.db import connection
+from django.db import connection, transaction
 
 from django_idempotency import tasks
 from django_idempotency.models import IdempotencyKey
@@ -45,6 +45,26 @@ def test_it_takes_no_more_than_it_is_allowed_to_nor_when_its_time_is_over(outsid
 @pytest.mark.parametrize("job", ["sweep", "make_partitions", "prune"])
 def test_a_job_runs_with_a_keyword_that_the_project_adds_to_each_message(job):
     assert getattr(tasks, job).delay(tenant="acme").get().keys() <= {"default"}
+
+
+@pytest.mark.wide
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("job", ["sweep", "make_partitions", "prune"])
+def test_a_job_runs_if_the_class_of_all_tasks_opens_a_transaction(job):
+    started = []
+
+    class AtomicTask(Task):
+        def __call__(self, *args, **kwargs):
+            with transaction.atomic():
+                return super().__call__(*args, **kwargs)
+
+        def before_start(self, *_):
+            started.append(self.name)
+
+    name = f"django_idempotency.tasks.{job}"
+    with Celery(task_cls=AtomicTask, set_as_current=False, fixups=[]) as app:
+        assert app.tasks[name].apply().get().keys() <= {"default"}
+    assert started == [name], "the rest of the class still applies"
 
 
 class TestDatabases:

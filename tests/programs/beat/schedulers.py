@@ -56,6 +56,17 @@ app = CeleryApp()
 app.config_from_object("django.conf:settings", namespace="CELERY")
 """
 
+# Before each task, a signal of tenant-schemas-celery calls a method that only its own class of tasks has.
+RUN_JOBS = f"""
+import django
+django.setup()
+import django_idempotency.tasks
+from project import app
+
+for job in {JOBS}:
+    app.tasks[job].apply().get()
+"""
+
 
 def check_deployments(folder, scheduler, *, settings="", after="", public=(), own=(("shop.own", "celery"),)):
     """Each deployment finds what the one before has left in the scheduler's store."""
@@ -104,6 +115,8 @@ def check_tenants(folder):
             "call_command('makemigrations', 'customers'); call_command('migrate_schemas', shared=True)\n"
             "for name in 'acme', 'globex': Tenant(schema_name=name).save()",
         )
+        write_project(folder, settings=settings, after=TENANT_APP)
+        run_python(folder, "-c", RUN_JOBS)
         own = [("shop.own", "celery", "acme"), ("shop.own", "celery", "globex")]
         check = partial(check_deployments, folder, settings=settings, after=TENANT_APP, public=["public"], own=own)
         check("tenant_schemas_celery.scheduler:TenantAwareScheduler")
