@@ -9,7 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
 from ..core.processes import per_process
-from .connecting import Address, own_connection
+from .connecting import own_connection
 
 PATIENCE = 1.0
 """Seconds that one piece of background work waits for another one."""
@@ -18,7 +18,7 @@ _in_background = per_process(threading.Lock)
 
 
 @contextmanager
-def background_connection(alias: str, address: Address | None = None) -> Iterator[BaseDatabaseWrapper]:
+def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     """Open a new connection for a background thread.
 
     There is one at a time, so that a process needs one connection more than it has threads. After ``PATIENCE`` a second
@@ -27,7 +27,7 @@ def background_connection(alias: str, address: Address | None = None) -> Iterato
     turn = _in_background()
     has_turn = turn.acquire(timeout=PATIENCE)
     try:
-        with own_connection(alias, address) as connection:
+        with own_connection(alias) as connection:
             yield connection
     finally:
         if has_turn:

@@ -3,7 +3,8 @@
 import os
 import socket
 import time
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
 from threading import Event
 from uuid import uuid4
@@ -314,6 +315,48 @@ def test_a_lease_is_renewed_at_the_alias_if_the_address_cannot_renew_it(site, se
     set_address(**wrong_address)
     site.add(viewset(Handling(work), {"mode": "leased", "lease": timedelta(seconds=1)}))
     assert site.send().status_code == 201
+
+
+def test_the_alias_renews_a_lease_while_the_address_is_still_silent(committed, site, set_address):
+    def work(call):
+        leases = IdempotencyKey.objects.values_list("lease_expires_at", flat=True)
+        first = leases.get()
+        with listener.accept()[0] as line:
+            eventually(lambda: leases.get() > first, "the lease is renewed", within=20)
+            line.setblocking(False)
+            with suppress(BlockingIOError):
+                line.recv(10_000)  # PostgreSQL's client speaks first.
+            with pytest.raises(BlockingIOError):  # After the driver's time-out, the line would be closed.
+                line.recv(1)
+        return Reply(201)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        set_address(HOST="127.0.0.1", PORT=listener.getsockname()[1])
+        site.add(viewset(work, {"mode": "leased", "lease": timedelta(seconds=3)}))
+        assert site.send().status_code == 201
+
+
+@pytest.mark.thorough
+def test_a_slow_view_runs_once_although_the_address_is_silent(committed, site, set_address, silent_port):
+    def work(call):
+        if handler.entered == 1:
+            has_begun.set()
+            may_end.wait(60)
+        return Reply(201, {})
+
+    has_begun, may_end, handler = Event(), Event(), Handling(work)
+    set_address(HOST="127.0.0.1", PORT=silent_port)
+    site.add(viewset(handler, {"mode": "leased", "lease": timedelta(seconds=6)}))
+    site.client("ann")
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(lambda: (site.send().status_code, connections.close_all())[0])
+        assert has_begun.wait(30)
+        retries = set()
+        for _ in range(45):  # The first lease ends meanwhile.
+            retries.add(site.send().status_code)
+            time.sleep(0.2)
+        may_end.set()
+        assert (first.result(), retries, handler.entered) == (201, {409}, 1)
 
 
 @on_postgresql
