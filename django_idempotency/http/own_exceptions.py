@@ -6,7 +6,9 @@ not look like one: ``raise GatewayDown from ConnectionError`` would commit a deb
 
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import PurePath
+lazy from importlib.metadata import distributions
 
 from django.conf import settings
 from django.core.exceptions import ObjectDoesNotExist
@@ -19,6 +21,10 @@ _FRAMEWORKS = ("django", "django_idempotency", "rest_framework")
 
 _OF_MODELS = ("DoesNotExist", "RelatedObjectDoesNotExist", "MultipleObjectsReturned")
 """Django creates classes of these names in the module of each model."""
+
+_CHECKERS = ("argon2", "builtins", "cryptography", "django", "itsdangerous", "jwt", "nacl", "rest_framework")
+"""These reject an input, such as a wrong password, and an outage puts an ``OSError`` or a database error into the chain
+of their exceptions. Other libraries report a gateway's 503 without either."""
 
 
 def is_own_refusal(error: BaseException, view: str) -> bool:
@@ -35,13 +41,29 @@ def _is_of_project(cls: type[BaseException], view: str) -> bool:
     package = _package_of(cls.__module__)
     if package in _FRAMEWORKS or cls.__name__ in _OF_MODELS:
         return False
-    # A project may be installed in site-packages itself.
-    if package in (_package_of(view), _package_of(str(getattr(settings, "ROOT_URLCONF", "")))):
+    urlconf = str(getattr(settings, "ROOT_URLCONF", ""))
+    if package in (_package_of(view), _package_of(urlconf)):
         return True
     file = getattr(sys.modules.get(cls.__module__), "__file__", None)
     if file is None or package in sys.stdlib_module_names:
         return False
-    return {"site-packages", "dist-packages"}.isdisjoint(PurePath(file).parts)
+    if installed := _list_files_installed_with(cls.__module__, PurePath(file)):
+        path = urlconf.replace(".", "/")  # The module may not be imported yet, if a middleware chooses another URLconf.
+        return f"{path}.py" in installed or f"{path}/__init__.py" in installed
+    return {"site-packages", "dist-packages"}.isdisjoint(PurePath(file).parts)  # Debian's packages have no RECORD.
+
+
+@cache
+def _list_files_installed_with(module: str, file: PurePath) -> set[str]:
+    """Return the files in the ``RECORD`` that lists this one. That of an editable installation lists no sources."""
+    depth = len(module.split(".")) + (file.stem == "__init__")
+    root, listed = PurePath(*file.parts[:-depth]), "/".join(file.parts[-depth:])
+    for distribution in distributions(path=[str(root)]):
+        # Distribution.files is much slower, because it looks for each file on the disk.
+        files = {line.partition(",")[0] for line in (distribution.read_text("RECORD") or "").splitlines()}
+        if listed in files:
+            return files
+    return set()
 
 
 def _package_of(dotted_path: str) -> str:
@@ -51,8 +73,9 @@ def _package_of(dotted_path: str) -> str:
 def _may_be_outage(error: BaseException, view: str) -> bool:
     if isinstance(error, OSError | DatabaseFailure):
         return True
-    # Projects make refusals of a failed look-up, and of built-in errors such as the ValueError of int().
-    is_harmless = isinstance(error, ObjectDoesNotExist) or type(error).__module__ == "builtins"
+    package = _package_of(type(error).__module__)
+    is_declined_card = (package, type(error).__name__) == ("stripe", "CardError")
+    is_harmless = isinstance(error, ObjectDoesNotExist) or package in _CHECKERS or is_declined_card
     return not (is_harmless or _is_of_project(type(error), view))
 
 

@@ -7,9 +7,13 @@ from types import ModuleType
 
 import pytest
 from django.contrib.auth.models import User
+from django.core import signing
+from django.core.cache import cache
 from django.core.exceptions import ValidationError
 from django.db import OperationalError
-from django.http import HttpResponseRedirect, JsonResponse
+from django.db.transaction import TransactionManagementError
+from django.http import HttpResponseRedirect, JsonResponse, UnreadablePostError
+from rest_framework.exceptions import AuthenticationFailed
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import InProgress
@@ -91,6 +95,23 @@ class TestRequests:
                 assert [site.send().json() for _ in range(2)] == [{"code": "wrong-pin"}] * 2
                 assert handler.entered == (1 if mode is IdempotencyMode.AT_MOST_ONCE else 2)
 
+    def test_each_wrong_signature_is_counted(self, site, mode):
+        def verify(call):
+            try:
+                signing.loads("forged:code")
+            except signing.BadSignature:
+                effect()
+                raise WrongPin from None
+
+        site.add(by_decorator(verify, {"mode": mode}, ANSWERS["400"]))
+        assert ([site.send(f"guess-{number}").status_code for number in range(5)], rows()) == ([400] * 5, 5)
+
+    def test_an_outage_that_an_exception_handler_answers_with_400_keeps_the_writes(self, site, mode):
+        handler = count_and_raise(raised(WrongPin(), cause=ConnectionError()))
+        site.add(by_exception_handler(handler, {"mode": mode, "required": False}, ANSWERS["400"]))
+        assert (site.send(None).status_code, rows()) == (400, 1)
+        assert (site.send().status_code, rows()) == (400, 2)
+
     def test_an_outage_stays_a_crash(self, site, case):
         for mode in MODES:
             with case(mode.name):
@@ -136,6 +157,39 @@ class TestRequests:
         assert (site.send().status_code, rows()) == (500, rolls_back_first)
         assert ("the clean-up of a decorator" in caplog.text) is not rolls_back_first
 
+    @pytest.mark.usefixtures("database_cache")
+    @pytest.mark.parametrize("rolls_back_first", [False, True])
+    @pytest.mark.parametrize("is_caught", [False, True])
+    def test_a_5xx_commits_no_debit_and_the_log_names_the_lock_that_it_restores(
+        self, site, mode, caplog, is_caught, rolls_back_first
+    ):
+        policy = {"mode": mode, "endpoint": "shop.pay", "rollback_on_exception": rolls_back_first}
+        view = function(count_and_raise(WrongPin()), policy)
+
+        def locking(request):
+            cache.add("lock", "taken")
+            try:
+                return view(request)
+            finally:
+                cache.delete("lock")
+
+        site.add(catching(locking, lambda: JsonResponse({}, status=502)) if is_caught else locking)
+        assert (site.send().status_code, rows(), records()) == (502 if is_caught else 500, 0, 0)
+        assert cache.get("lock") == (None if rolls_back_first else "taken")
+        facts = ("shop.pay", "written to counts", "middleware", "rollback_on_exception=True")
+        assert any(all(fact in message for fact in facts) for message in caplog.messages) is not rolls_back_first
+
+    @pytest.mark.usefixtures("database_cache")
+    def test_the_log_does_not_take_the_views_own_use_of_the_cache_for_a_clean_up(self, site, mode, caplog):
+        def pay(call):
+            cache.set("seen", 1)
+            effect()
+            raise WrongPin
+
+        site.add(function(pay, {"mode": mode}))
+        assert (site.send().status_code, rows()) == (500, 0)
+        assert "The rollback has also undone" not in caplog.text
+
     @pytest.mark.parametrize("chosen", MODES)
     def test_the_catcher_may_show_the_form_again(self, site, chosen):
         view = function(Handling(count_and_raise(WrongPin()), lambda call: JsonResponse({})), {"mode": chosen})
@@ -154,8 +208,9 @@ class TestRequests:
 
 
 def test_the_chain_of_an_exception_decides(subtests):
-    harmless = [KeyError(), ValueError(), User.DoesNotExist(), WrongPin()]
-    outages = [TimeoutError(), OperationalError(), ValidationError(""), InvalidOperation(), InProgress()]
+    harmless = [KeyError(), ValueError(), User.DoesNotExist(), WrongPin(), ValidationError(""), AuthenticationFailed()]
+    of_django = [OperationalError(), TransactionManagementError(), UnreadablePostError()]
+    outages = [TimeoutError(), *of_django, InvalidOperation(), InProgress()]
     for link in [*harmless, *outages, ExceptionGroup("", [OSError()])]:
         with subtests.test(type(link).__name__):
             chains = [{"cause": link}, {"context": link}, {"context": raised(KeyError(), cause=link)}]

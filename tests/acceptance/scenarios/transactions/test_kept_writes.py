@@ -7,7 +7,6 @@ import pytest
 from django.contrib.auth.models import Group, Permission
 from django.contrib.sessions.models import Session
 from django.core.cache import cache
-from django.core.management import call_command
 from django.db import IntegrityError, OperationalError, connection, transaction
 from django.http import Http404, HttpResponse
 from django.test.utils import CaptureQueriesContext
@@ -140,14 +139,6 @@ def test_a_refusal_after_an_error_in_the_views_own_block_keeps_the_earlier_write
 
 class TestIncidentalWrites:
     """They stay, but the same request runs again."""
-
-    @pytest.fixture
-    def database_cache(self, settings):
-        settings.CACHES = {"default": {"BACKEND": "django.core.cache.backends.db.DatabaseCache", "LOCATION": "counts"}}
-        call_command("createcachetable", verbosity=0)
-        yield
-        with connection.cursor() as cursor:
-            cursor.execute("DROP TABLE counts")
 
     @every_framework
     @pytest.mark.parametrize("is_raised", [False, True])
