@@ -391,6 +391,29 @@ def test_a_check_finds_atomic_around_the_view(layout):
     assert [(each.id, each.obj) for each in check_views()] == [("django_idempotency.E022", f"{__name__}.pay")]
 
 
+def test_the_check_says_to_move_the_block_of_decorate_view_onto_the_function(site, layout):
+    layout.router.post("/around")(decorate_view(transaction.atomic)(make_function("around")))
+    layout.router.post("/moved")(transaction.atomic(make_function("moved")))
+    layout.protect()
+    layout.publish()
+    (found,) = check_views()
+    assert (found.id, found.obj) == ("django_idempotency.E022", f"{__name__}.around")
+    assert "on the function itself, without decorate_view()" in found.hint
+    assert_protected(site, f"{layout.prefixes[0]}/moved")
+
+
+@pytest.mark.parametrize("methods", [["POST"], ["POST", "PATCH", "DELETE"]], ids=" ".join)
+def test_the_setting_methods_takes_no_protection_away(site, layout, settings, methods):
+    settings.IDEMPOTENCY = {**settings.IDEMPOTENCY, "METHODS": methods}
+    writing = ["POST", "PUT", "PATCH", "DELETE"]
+    layout.router.api_operation(writing, "/pay")(make_function("pay"))
+    layout.protect()
+    layout.publish()
+    for method in writing:
+        assert_protected(site, f"{layout.prefixes[0]}/pay", method)
+        assert problem(site.send(None, to=f"{layout.prefixes[0]}/pay", method=method)) == "missing-key"
+
+
 def test_the_refusal_of_protect_names_the_line_and_ten_operations(layout, new):
     for number in range(30):
         layout.router.post(f"/{number}")(new(f"pay_{number}"))
