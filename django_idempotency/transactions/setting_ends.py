@@ -70,7 +70,8 @@ class SettingEnds:
         try:
             result = execute(sql, params, many, context)
             has_failed = False
-            if self._added and not self._is_in_block() and getattr(context["cursor"].cursor, "name", None):
+            ends_settings = (self._added or self._replaced) and not self._is_in_block()
+            if ends_settings and getattr(context["cursor"].cursor, "name", None):
                 save_rows(context["cursor"])  # The server computes the rows of iterator() only when they are fetched.
             return result
         finally:
@@ -124,8 +125,7 @@ class SettingEnds:
         text = as_text(sql, self._connection)
         if may_change(text):
             params = list(params or ()) if many else params
-            # An earlier statement of this block may have read the values to which these settings return.
-            known = self._repeated & self._replaced.keys() if self._is_in_block() else set()
+            known = self._repeated & self._replaced.keys()  # An earlier statement of the block has read their values.
             self._note(self._find_names(sql, params, many) - own - known, self._added)
         return execute(sql, params, many, context)
 

@@ -164,6 +164,22 @@ def test_an_iterator_reads_its_rows_under_the_setting_of_its_statement(site):
     assert compare(site, handle) == [["ann", "ann"]] * 2
 
 
+def test_an_iterator_keeps_a_setting_that_the_savepoint_before_it_also_had(site):
+    def set_first(execute, sql, params, many, context):
+        if "set_config" not in sql:
+            run("SELECT set_config('app.person', 'ann', true)")
+        return execute(sql, params, many, context)
+
+    def handle(call):
+        with connection.execute_wrapper(set_first):
+            run("SAVEPOINT own")
+            return Reply(201, [*Transfer.objects.values_list(RawSQL(PERSON, []), flat=True).iterator(chunk_size=1)])
+
+    effect(), effect()
+    site.add(viewset(handle, {}))
+    assert site.send().json() == ["ann", "ann"]
+
+
 def test_a_failed_write_leaves_the_setting_of_the_session_that_a_wrapper_has_sent(site):
     def handle():
         unsent = ["SET app.person = 'ann'"]
