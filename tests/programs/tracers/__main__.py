@@ -1,4 +1,4 @@
-"""Run the tests of ``protect()`` under a real tracer, which starts before Django as in production.
+"""Run the tests of ``protect()`` and of SQL under a real tracer, which starts before Django as in production.
 
     python -m tests.programs.tracers ddtrace [OPTION_OF_PYTEST ...]
 
@@ -32,5 +32,5 @@ class Fixtures:
 
 
 options = ["-pdjango", "-pxdist", "-ptimeout", "-pno:cacheprovider", "-n0", "--tier=full", "-Wdefault"]
-tests = ["tests/integration/urls", "tests/programs/tracers/spans.py"]
+tests = ["tests/integration/urls", "tests/programs/tracers/spans.py", "tests/programs/tracers/statements.py"]
 sys.exit(pytest.main([*options, *tests, *sys.argv[2:]], plugins=[Fixtures()]))

@@ -1,13 +1,20 @@
 """Start a real tracer in this process. It keeps its spans in memory, or sends them to a stand-in on loopback.
 
-Each function returns a decorator that records a span named ``by-hand``, and a context manager that collects the names
-of the spans within it.
+Each function returns a decorator that records a span named ``by-hand``, and a context manager that collects the spans
+within it.
 """
 
 import os
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import NamedTuple
+
+
+class Span(NamedTuple):
+    name: str
+    sql: str
+    seconds: float
 
 
 class StandIn(BaseHTTPRequestHandler):
@@ -47,16 +54,16 @@ def start_ddtrace():
     import ddtrace.auto  # noqa: F401
     from ddtrace.trace import TraceFilter, tracer
 
-    names = []
+    spans = []
 
     class Collector(TraceFilter):
         def process_trace(self, trace):
-            names.extend(span.name for span in trace)
+            spans.extend(Span(span.name, span.resource, span.duration) for span in trace)
 
     @contextmanager
     def collect():
-        names.clear()
-        yield names
+        spans.clear()
+        yield spans
 
     tracer.configure(trace_processors=[Collector()])
     return tracer.wrap("by-hand"), collect
@@ -66,20 +73,23 @@ def start_sentry():
     import sentry_sdk
     from sentry_sdk.integrations.django import DjangoIntegration
 
-    names = []
+    spans = []
 
     class Collector(sentry_sdk.Transport):
         def capture_envelope(self, envelope):
             for item in envelope.items:
                 if item.type == "span":
-                    names.extend(span["name"] for span in item.payload.json["items"])
+                    spans.extend(
+                        Span(span["name"], span["name"], span["end_timestamp"] - span["start_timestamp"])
+                        for span in item.payload.json["items"]
+                    )
 
     @contextmanager
     def collect():
         sentry_sdk.flush()
-        names.clear()
+        spans.clear()
         with sentry_sdk.start_span(name="request"):
-            yield names
+            yield spans
         sentry_sdk.flush()
 
     sentry_sdk.init(
@@ -95,6 +105,7 @@ def start_sentry():
 
 def start_opentelemetry():
     from opentelemetry.instrumentation.django import DjangoInstrumentor
+    from opentelemetry.instrumentation.psycopg import PsycopgInstrumentor
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -105,11 +116,15 @@ def start_opentelemetry():
     @contextmanager
     def collect():
         exporter.clear()
-        names = []
-        yield names
-        names.extend(span.name for span in exporter.get_finished_spans())
+        spans = []
+        yield spans
+        for span in exporter.get_finished_spans():
+            spans.append(
+                Span(span.name, span.attributes.get("db.statement", ""), (span.end_time - span.start_time) / 1e9)
+            )
 
     DjangoInstrumentor().instrument(tracer_provider=provider)
+    PsycopgInstrumentor().instrument(tracer_provider=provider)
     return provider.get_tracer("shop").start_as_current_span("by-hand"), collect
 
 
@@ -128,17 +143,17 @@ def start_newrelic():
     agent.initialize()
     application = agent.register_application(timeout=30)
 
-    def find_names(node):
+    def find_spans(node):
         for child in node.children:
-            yield child.name
-            yield from find_names(child)
+            yield Span(child.name, str(getattr(child, "sql", "")), child.duration)
+            yield from find_spans(child)
 
     @contextmanager
     def collect():
-        names = []
+        spans = []
         with agent.BackgroundTask(application, "request"):
-            yield names
-            names.extend(find_names(agent.current_trace()))
+            yield spans
+            spans.extend(find_spans(agent.current_trace()))
 
     return agent.function_trace("by-hand"), collect
 
@@ -147,11 +162,13 @@ def start_elastic():
     import elasticapm
 
     elasticapm.utils.getfqdn = lambda: "shop"  # It would ask a name server.
-    names = []
+    spans = []
 
     class Collector(elasticapm.Client):
         def queue(self, event_type, data, **_):
-            names.append(data.get("name"))
+            if event_type == "span":
+                sql = (data.get("context") or {}).get("db", {}).get("statement", "")
+                spans.append(Span(data["name"], sql, data["duration"] / 1000))
 
     client = Collector(
         service_name="shop",
@@ -162,13 +179,14 @@ def start_elastic():
         central_config=False,
         cloud_provider="none",
         metrics_interval="0ms",
+        span_compression_enabled=False,
     )
 
     @contextmanager
     def collect():
-        names.clear()
+        spans.clear()
         client.begin_transaction("request")
-        yield names
+        yield spans
         client.end_transaction("request")
 
     elasticapm.instrument()

@@ -25,17 +25,21 @@ pytestmark = pytest.mark.django_db
 SYNCHRONOUS = [kind for kind in PROTECTED if "asynchronous" not in kind]
 
 
+def find_views(spans):
+    return [span.name for span in spans if span.name in ("by-hand", "django.view")]
+
+
 @pytest.mark.parametrize("kind", SYNCHRONOUS)
 def test_a_traced_view_acts_once_and_keeps_its_spans(serve, send, traced, collect_spans, kind):
     view = traced(PROTECTED[kind])
     serve([path("original", view), *protect([path("", view)], mode="atomic", strict=True)])
     with collect_spans() as spans:
         send("/original")
-    original = [name for name in spans if name in ("by-hand", "django.view")]
+    original = find_views(spans)
     with collect_spans() as spans:
         first = send()
-    assert [name for name in spans if name in ("by-hand", "django.view")] == original
-    assert "by-hand" in spans
+    assert find_views(spans) == original
+    assert "by-hand" in original
     assert_replayed(first, send())
     assert Group.objects.count() == 2
 
@@ -52,14 +56,14 @@ def test_a_traced_method_acts_once_and_keeps_its_span(serve, send, traced, colle
     serve(protect([path("", subclass.as_view())], mode="atomic", strict=True))
     with collect_spans() as spans:
         assert_replayed(send(), send())
-    assert "by-hand" in spans
+    assert "by-hand" in find_views(spans)
 
 
 def test_a_span_between_idempotent_and_api_view_is_kept(serve, send, traced, collect_spans):
     serve([path("", idempotent(traced(api_order)))])
     with collect_spans() as spans:
         assert_replayed(send(), send())
-    assert spans.count("by-hand") == 2
+    assert find_views(spans).count("by-hand") == 2
 
 
 @pytest.mark.parametrize("view", [order, api_order, Page.as_view()], ids=["function", "api_view", "View"])
