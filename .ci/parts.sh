@@ -55,6 +55,12 @@ part_other_packages() { # only with --all
     tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
+# Each private name of Django and of the REST framework that the package uses is renamed in a copy.
+part_renames() { # only with --all
+    install_project
+    .venv/bin/python -m tests.programs.renames
+}
+
 # Every test, with the newest supported packages and with branch coverage.
 # Without --all, beyond the tier `wide` only what guards money.
 part_thorough() {

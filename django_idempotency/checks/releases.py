@@ -2,10 +2,25 @@
 
 from collections.abc import Iterator
 
+import django
 from django.core.checks import CheckMessage
 
 from ..check_ids import build_message
 from ..claims.queue_calls import missing_methods
+from ..internals.django.proofs import prove_names
+
+TESTED_DJANGO = (6, 1)
+"""The newest feature release. With an upper bound in pyproject.toml, pip would choose an older release of ours."""
+
+
+def check_django(**_: object) -> list[CheckMessage]:
+    """Only warn, because an error would stop ``migrate`` and the tests, but no request."""
+    prove_names()
+    if django.VERSION[:2] <= TESTED_DJANGO:
+        return []
+    message = f"django-idempotency relies on Django's internals, and is not tested with Django {django.__version__}."
+    hint = "Upgrade django-idempotency. If you have its latest release, run your tests with IDEMPOTENCY_REHEARSE=1."
+    return [build_message("W099", message, hint)]
 
 
 def check_queue_methods() -> Iterator[CheckMessage]:

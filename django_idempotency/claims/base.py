@@ -62,6 +62,7 @@ from ..transactions.state import is_busy
 from ..transactions.writes import Writes
 from .failures import Action, TransactionHealth
 lazy from ..core.wording import spell_duration
+lazy from ..internals.django.proofs import prove_names
 lazy from ..internals.generators import close_generators
 lazy from ..storage.dialects import Now
 lazy from . import renewal
@@ -175,6 +176,7 @@ class Claim:
         transactions: RequestTransactions,
         reporter: Reporter | None = None,
     ) -> None:
+        prove_names()  # A task or a test may claim a key although no system check has run, and no request.
         self.store = store
         self.connection = connections[store.alias]
         self.row = row

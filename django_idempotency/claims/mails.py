@@ -4,19 +4,18 @@ The ``send_messages()`` of each backend is wrapped, because ``send_mass_mail()``
 """
 
 from collections.abc import Callable
-from functools import cache, wraps
 
 from django.core.mail.backends.base import BaseEmailBackend
 
 from ..internals.loggers import is_logging
+from ..internals.patching import install, intercept
 lazy from .base import find_current_claim, note_effect
 
 
-@cache  # ready() can run twice.
 def watch_mails() -> None:
     _watch_backend(BaseEmailBackend)
     # Django imports a backend only for its first mail, so most of these classes do not exist yet.
-    setattr(BaseEmailBackend, "__init_subclass__", classmethod(_watch_new_backend))  # noqa: B010
+    install(BaseEmailBackend, "__init_subclass__", classmethod(_watch_new_backend))
 
 
 def _watch_new_backend(backend: type[BaseEmailBackend], /, **options: object) -> None:
@@ -28,16 +27,12 @@ def _watch_backend(backend: type[BaseEmailBackend]) -> None:
     for subclass in backend.__subclasses__():
         _watch_backend(subclass)
     if "send_messages" in vars(backend):
-        setattr(backend, "send_messages", _note_mails_of(backend.send_messages))  # noqa: B010
+        intercept(backend, "send_messages", _send_and_note)  # type: ignore[arg-type]
 
 
-def _note_mails_of[**P](send_messages: Callable[P, int]) -> Callable[P, int]:
-    @wraps(send_messages)
-    def send(*args: P.args, **kwargs: P.kwargs) -> int:
-        sent = send_messages(*args, **kwargs)
-        # The mail of a log handler, such as AdminEmailHandler, reports an error, and must not block the order.
-        if sent != 0 and find_current_claim() is not None and not is_logging():
-            note_effect(is_mail=True)
-        return sent
-
-    return send
+def _send_and_note(send_messages: Callable[..., int], /, *args: object, **kwargs: object) -> int:
+    sent = send_messages(*args, **kwargs)
+    # The mail of a log handler, such as AdminEmailHandler, reports an error, and must not block the order.
+    if sent != 0 and find_current_claim() is not None and not is_logging():
+        note_effect(is_mail=True)
+    return sent

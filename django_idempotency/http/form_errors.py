@@ -3,8 +3,7 @@
 The template's context is searched before the rendering, because rendering validates even forms that the view ignores.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from functools import cache, wraps
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from django.forms import BaseForm, BaseFormSet
@@ -13,6 +12,7 @@ from django.forms.utils import ErrorList
 from django.http import HttpRequest, HttpResponse, QueryDict
 from django.template import loader
 
+from ..internals.patching import intercept
 lazy from ..claims.base import Claim, find_current_claim
 lazy from ..internals.django.responses import has_been_validated
 
@@ -33,26 +33,24 @@ def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> li
     return []
 
 
-@cache  # ready() can run twice.
 def watch_rendering() -> None:
     """Search the context that ``render()`` passes to ``render_to_string()``, because its response does not keep it."""
-    original = loader.render_to_string
+    intercept(loader, "render_to_string", _search_and_render)
 
-    @wraps(original)
-    def render_to_string(
-        template_name: str | list[str],
-        context: Mapping[str, object] | None = None,
-        request: HttpRequest | None = None,
-        using: str | None = None,
-    ) -> str:
-        claim = find_current_claim()
-        have_errors = [*_search_context(request, context)] if claim and request is not None else []
-        text = original(template_name, context, request, using)
-        if claim and have_errors:
-            claim.form_pages += ((text, have_errors),)
-        return text
 
-    setattr(loader, "render_to_string", render_to_string)  # noqa: B010
+def _search_and_render(
+    render_to_string: Callable[..., str],
+    template_name: str | list[str],
+    context: Mapping[str, object] | None = None,
+    request: HttpRequest | None = None,
+    using: str | None = None,
+) -> str:
+    claim = find_current_claim()
+    have_errors = [*_search_context(request, context)] if claim and request is not None else []
+    text = render_to_string(template_name, context, request, using)
+    if claim and have_errors:
+        claim.form_pages += ((text, have_errors),)
+    return text
 
 
 def _search_context(request: HttpRequest, context: object) -> Iterator[bool]:

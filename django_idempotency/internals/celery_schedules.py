@@ -10,6 +10,8 @@ from typing import Any
 from celery import Celery
 from celery.beat import Scheduler, Service
 
+from .patching import install
+
 Schedule = dict[str, dict[str, Any]]
 _get_scheduler = Service.get_scheduler
 
@@ -21,7 +23,7 @@ def wrap_scheduler_setup(wrapper: Callable[..., Any]) -> None:
         make = partial(_get_scheduler, service, **options)
         return make(lazy=True) if lazy else wrapper(make_scheduler=make)
 
-    Service.get_scheduler = get_scheduler
+    install(Service, "get_scheduler", get_scheduler)  # A second call replaces the first wrapper.
 
 
 def send_once(scheduler: Scheduler, prefix: str) -> None:

@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterator
 from copy import deepcopy
+from io import IOBase
 from typing import Any
 
 from django.db import connections, transaction
@@ -59,8 +60,5 @@ def without_capturing(capturing: list[Any]) -> Iterator[None]:
 
 def copy_request(request: dict[str, Any]) -> dict[str, Any]:
     """Copy the arguments of a test client's ``request()``. Sending uses up the body, and adds to the headers."""
-    duplicate = dict(request)
-    for name in ("wsgi.input", "_body_file", "headers"):
-        if name in request:
-            duplicate[name] = deepcopy(request[name])
-    return duplicate
+    bodies = [name for name, value in request.items() if isinstance(value, IOBase) and name != "wsgi.errors"]
+    return request | {name: deepcopy(request[name]) for name in ("headers", "wsgi.input", *bodies) if name in request}

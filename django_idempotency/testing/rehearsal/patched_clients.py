@@ -28,6 +28,7 @@ from ...internals.django.testing import (
     within_test_environment,
     without_capturing,
 )
+from ...internals.patching import install
 from ..clients import add_key_to_environ, add_key_to_scope
 from ..repeated_request import RetrySafetyClient
 from .attempts import Attempt, judge_first, judge_retry
@@ -45,8 +46,8 @@ def start_rehearsal() -> None:
     prepare_file()
     find_urlconf()
     start_observing()
-    test.Client.request = _rehearse  # type: ignore[method-assign,assignment]
-    test.AsyncClient.request = _rehearse_async  # type: ignore[method-assign,assignment]
+    install(test.Client, "request", _rehearse)
+    install(test.AsyncClient, "request", _rehearse_async)
 
 
 def _rehearse(client: test.Client, **environ: Any) -> object:

@@ -30,7 +30,8 @@ EXEMPT = {
 _LISTS = {
     "is an undocumented name of Django": """
         atomic_blocks chunked_cursor close_at closed_in_transaction commit_on_exit deferred_sql errors_occurred
-        execute_wrappers needs_rollback run_and_clear_commit_hooks run_on_commit savepoint_ids""",
+        execute_wrappers force_debug_cursor init_connection_state load_middleware make_view_atomic needs_rollback
+        rollback_exc run_and_clear_commit_hooks run_on_commit sanitize_file_name savepoint_ids""",
     "is an undocumented name of asgiref": "main_event_loop task_context threadlocal",
     "is an undocumented name of Celery": "add_around signature_from_request",
     "is an undocumented name of Django Ninja": "OPERATION_ENDPOINT_KEY auth_callbacks",
@@ -48,19 +49,20 @@ LISTED = {name: why for why, names in _LISTS.items() for name in names.split()}
 def find_breaches(package):
     """Yield the file, the line and a message for each use outside the folder internals/ of ``package``."""
     trees = {path: ast.parse(path.read_bytes()) for path in sorted(package.rglob("*.py"))}
+    for path, line, name in find_foreign_names(trees):
+        exempt = EXEMPT.get(path.relative_to(package).as_posix(), ())
+        if not path.is_relative_to(package / "internals") and name not in exempt:
+            yield path, line, f"{name} {LISTED.get(name, 'is a private name of another package')}"
+
+
+def find_foreign_names(trees):
+    """Yield the file, the line and the name of each use, also within internals/."""
     inheritable = {name for tree in trees.values() for name in (*_declared(tree), *_assigned(tree))}
     for path, tree in trees.items():
-        if path.is_relative_to(package / "internals"):
-            continue
         own = set(_declared(tree))
-        exempt = EXEMPT.get(path.relative_to(package).as_posix(), ())
         for line, name, is_of_self in sorted(set(_uses(tree))):
-            if name in exempt:
-                continue
-            if name in LISTED:
-                yield path, line, f"{name} {LISTED[name]}"
-            elif _is_private(name) and name not in (inheritable if is_of_self else own):
-                yield path, line, f"{name} is a private name of another package"
+            if name in LISTED or (_is_private(name) and name not in (inheritable if is_of_self else own)):
+                yield path, line, name
 
 
 def _is_private(name):
