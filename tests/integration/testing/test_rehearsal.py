@@ -158,7 +158,7 @@ def test_a_rehearsal_tries_forms_and_names_the_pages_that_lack_the_tag(run):
         "pay": ["async", "button", "htmx", "second-form", "untagged"],
         "by_header": ["plain"],
     }
-    assert entries["order"].strip() == entries["relay"].strip() == "replayed"
+    assert {entries[view].strip() for view in ("order", "relay", "batch")} == {"replayed"}
     assert "without a session" in entries["subscribe"]
     assert "it is not protected" in entries["forward"]
     assert "does not read its key" not in listing

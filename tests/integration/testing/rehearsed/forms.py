@@ -61,8 +61,18 @@ def relay(request):
     return forward(request)
 
 
+@idempotent_view(key=from_body("id"), mode="at_most_once")
+def uncovered(request):
+    return HttpResponse()
+
+
+@idempotent_view
+def batch(request):
+    return uncovered(RequestFactory().post("/uncovered"))
+
+
 urlpatterns = [
-    *(path(view.__name__, view) for view in (order, pay, by_header, subscribe, forward, relay)),
+    *(path(view.__name__, view) for view in (order, pay, by_header, subscribe, forward, relay, batch)),
     *(path(f"pages/{name}", lambda request, html=html: HttpResponse(html), name=name) for name, html in PAGES.items()),
 ]
 
@@ -79,7 +89,7 @@ class Forms(TestCase):
 
     def test_views_make_requests_of_their_own(self):
         self.client.force_login(User.objects.create())
-        assert [self.client.post(url).status_code for url in ("/forward", "/relay")] == [200, 200]
+        assert [self.client.post(url).status_code for url in ("/forward", "/relay", "/batch")] == [200] * 3
 
     def test_pages_are_shown(self):
         with self.assertNumQueries(0):
