@@ -231,10 +231,10 @@ def test_a_sweeper_of_the_latest_release_sends_a_new_message(shop, way, order):
     assert (shop.find_runs(way, order), shop.call("list_rows")) == (["row"], [])
 
 
-def test_a_sweeper_of_the_latest_release_keeps_a_task_of_django_that_it_cannot_read(shop, order):
+@pytest.mark.parametrize("released", [False, True])
+def test_each_sweeper_sends_a_task_of_django_that_is_stored_as_json(shop, order, released):
     leave_unsent(shop, "tasks-redis with huge integer", order)
-    assert shop.call("sweep", released=True) == {"tasks_kept": 1}
-    assert shop.call("sweep") == {"tasks_sent": 1}
+    assert shop.call("sweep", released=released) == {"tasks_sent": 1}
     assert (shop.find_runs("tasks-redis", order), shop.call("list_rows")) == (["row"], [])
 
 

@@ -151,7 +151,7 @@ def test_after_a_rollback_the_copy_of_a_release_is_forgotten_and_its_key_can_be_
 
     die_in("run", sides, "old", case)
     release_by_command(sides.old, show()[1]["id"])
-    assert [each["id"] for each in show()] == [copy["id"]]
+    assert sides.new.ask("statuses_of", key=sides.key) == [1000, 1000]
     assert_retries_run_nothing(sides, case, sides.old.ask("post", **case))
     assert count_effects(sides) == {"run": 3}
 
