@@ -250,9 +250,15 @@ class TestNotAsMigrated:
             "ALTER TABLE idempotency_key_in_flight RENAME TO scenario_in_flight",
             "ALTER TABLE scenario_in_flight RENAME TO idempotency_key_in_flight",
         ),
-        "function that claims": (
-            "ALTER FUNCTION idempotency_claim_v2 RENAME TO scenario_claim",
-            "ALTER FUNCTION scenario_claim RENAME TO idempotency_claim_v2",
+        "functions of migration 0003 that claim and read": (
+            (
+                "ALTER FUNCTION idempotency_claim_v2 RENAME TO scenario_claim; "
+                "ALTER FUNCTION idempotency_record_v2 RENAME TO scenario_record"
+            ),
+            (
+                "ALTER FUNCTION scenario_claim RENAME TO idempotency_claim_v2; "
+                "ALTER FUNCTION scenario_record RENAME TO idempotency_record_v2"
+            ),
         ),
         "function that seals": (
             "ALTER FUNCTION idempotency_seal_v1 RENAME TO scenario_seal",
