@@ -3,5 +3,6 @@
 ``effects`` and ``views`` hold what is compared, and ``cases`` what is sent to it. ``workers`` starts a ``worker`` for
 each version of the package, ``measure`` gives them turns, and ``comparison`` makes the tables.
 
-``instructions``, ``failures``, ``growth`` and the other modules with a ``main`` are commands of their own.
+``summary`` makes the manual's first table, from rows of ``contenders``. It, ``failures``, ``growth`` and the other
+modules with a ``main`` are commands of their own.
 """

@@ -10,6 +10,8 @@ from django.db import connection, connections
 
 from example_project.demo.postgres import database_url
 
+from .cases import PRODUCTS
+
 
 @contextmanager
 def database() -> Iterator[None]:
@@ -38,10 +40,18 @@ def direct_url() -> str:
     return f"postgresql://{server.netloc}/{connection.settings_dict['NAME']}?{server.query}".rstrip("?")
 
 
+def url_with_port(port: int) -> str:
+    """Return the server's URL for a proxy or a copy of it on loopback."""
+    server = urlsplit(database_url())
+    return server._replace(netloc=f"{server.netloc.rpartition('@')[0]}@127.0.0.1:{port}").geturl()
+
+
 def make_tables() -> None:
     from . import peer_views
+    from .models import Product
 
     call_command("migrate", run_syncdb=True, verbosity=0)
+    Product.objects.bulk_create(Product(name=f"Steel bolt M{number}", price=40) for number in range(PRODUCTS))
     if connection.vendor != "postgresql":
         return
     with connection.cursor() as cursor:

@@ -4,7 +4,7 @@ from typing import Any
 
 from django.db import transaction
 from django.http.response import HttpResponseBase
-from rest_framework import serializers
+from rest_framework import generics, serializers
 from rest_framework.authentication import BaseAuthentication, SessionAuthentication
 from rest_framework.parsers import JSONParser
 from rest_framework.permissions import IsAuthenticated
@@ -15,6 +15,7 @@ from rest_framework.views import APIView
 
 from .cases import WITH_LARGE_ANSWER, lines
 from .models import Entry, Payment
+from .shop import OrderSerializer, PriceListSerializer
 
 
 class Caller:
@@ -83,3 +84,30 @@ class TwentyReads(View):
             for _ in range(20):
                 Payment.objects.get(pk=payment.pk)
         return Response({"id": payment.pk}, status=201)
+
+
+class ManyWrites(View):
+    def post(self, request: Request) -> HttpResponseBase:
+        payment = Payment.objects.create(**request.data)
+        for _ in range(20):
+            Entry.objects.create(payment=payment, amount=1)
+        return Response({"id": payment.pk}, status=201)
+
+
+class ManyWritesInBlock(ManyWrites):
+    def post(self, request: Request) -> HttpResponseBase:
+        with transaction.atomic():
+            return super().post(request)
+
+
+class Reading(TwoWrites):
+    def get(self, request: Request) -> HttpResponseBase:
+        return Response({"currencies": ["EUR"]})
+
+
+class Orders(View, generics.CreateAPIView):
+    serializer_class = OrderSerializer
+
+
+class PriceList(View, generics.CreateAPIView):
+    serializer_class = PriceListSerializer

@@ -1,71 +1,29 @@
 """What a request with a key costs in a view as a shop would write it: a nested serializer, reads, and blocks.
 
-The package is not tuned to this view, so it shows whether what the other rows measure holds elsewhere. The rows compare
-whole requests, because the time of a large order varies by more than a key adds to it.
+The rows compare whole requests, because the time of a large order varies by more than a key adds to it.
 """
 
 import json
 from collections.abc import Iterator
 from functools import partial
 
-from django.db import transaction
-from django.db.models import F, Sum
 from django.test import override_settings
 from django.urls import path
 from drf_idempotency.middleware import IdempotencyMiddleware
 from ninja import NinjaAPI, Schema
-from rest_framework import generics, serializers
 
 from django_idempotency import drf, ninja
 from django_idempotency.urls import protect
 
-from ..effects import View
-from ..models import Order, OrderLine, Product
+from ..effects import Orders
+from ..models import Product
+from ..shop import place_order
 from .request_views import OURS, PEER, UNPROTECTED, name_caller
 from .requests import Input, build_sender
 from .rows import Probe, Row
 
 USUAL_LINES = 3
 INTERFACES = {"mixin": "DRF mixin", "protect": "protect()", "ninja": "Ninja"}
-
-
-def place_order(customer, lines):
-    with transaction.atomic():
-        order = Order.objects.create(customer=customer)
-        for line in lines:
-            with transaction.atomic():
-                product = Product.objects.select_for_update().get(pk=line["product_id"])
-                Product.objects.filter(pk=product.pk).update(sold=F("sold") + line["quantity"])
-                order.lines.create(product=product, quantity=line["quantity"], price=product.price)
-        order.total = order.lines.aggregate(total=Sum(F("price") * F("quantity")))["total"]
-        order.save(update_fields=["total"])
-    return order
-
-
-class LineSerializer(serializers.ModelSerializer):
-    product_id = serializers.IntegerField()
-    name = serializers.CharField(source="product.name", read_only=True)
-
-    class Meta:
-        model = OrderLine
-        fields = ("product_id", "name", "quantity", "price")
-        read_only_fields = ("price",)
-
-
-class OrderSerializer(serializers.ModelSerializer):
-    lines = LineSerializer(many=True)
-
-    class Meta:
-        model = Order
-        fields = ("id", "customer", "total", "lines")
-        read_only_fields = ("total",)
-
-    def create(self, validated_data):
-        return place_order(**validated_data)
-
-
-class Orders(View, generics.CreateAPIView):
-    serializer_class = OrderSerializer
 
 
 class OrdersWithMixin(drf.IdempotencyMixin, Orders):

@@ -4,6 +4,8 @@ from example_project.settings import env
 
 from ..peers import APP_OF
 from ..settings import *  # noqa: F403
+from ..settings import MIDDLEWARE
+from . import tools
 from .rows import OURS
 
 PACKAGE = env.str("BENCH_PACKAGE")
@@ -17,5 +19,7 @@ INSTALLED_APPS = [
 ]
 if app := {OURS: OURS, **APP_OF}.get(PACKAGE):
     INSTALLED_APPS.append(app)
+if tool := env.str("BENCH_TOOL"):
+    MIDDLEWARE = [*MIDDLEWARE, tools.MIDDLEWARE[tool]]
 
-ROOT_URLCONF = "tests.programs.bench.instructions.urls"
+ROOT_URLCONF = "tests.programs.bench.contenders.urls"

@@ -1,1 +1,0 @@
-"""Counts of instructions. Each contender gets a process, in which ``counted`` serves the ``rows``."""
