@@ -148,7 +148,9 @@ def main(variant, database, step):
         call_command(step, verbosity=0)
     key = str(uuid4())
     answers = [post(application, key) for _ in range(int(step) if step.isdigit() else 0)]
-    print(json.dumps({"answers": answers, "lines": count_lines(APPS[variant]), "modules": [*sys.modules]}), flush=True)
+    if not os.environ.get("WITHOUT_REPORT"):  # Its instructions would be counted as those of the package.
+        report = {"answers": answers, "lines": count_lines(APPS[variant]), "modules": [*sys.modules]}
+        print(json.dumps(report), flush=True)
     os._exit(0)  # The end of a worker is no part of its start.
 
 
