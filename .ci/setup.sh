@@ -68,7 +68,8 @@ install_galera() { install_packages mariadb-server galera-4 rsync lsof iproute2;
 install_redis() { have redis-server || install_packages redis-server; }
 
 install_browser() {
-    install_packages chromium chromium-driver
+    install_packages chromium chromium-driver firefox-esr
+    have geckodriver || PATH+=:$(.venv/bin/python -m example_project.conda_forge geckodriver 0.37)/bin
     [[ $(node --version 2>/dev/null) == v26.* ]] || PATH=$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin:$PATH
 }
 
