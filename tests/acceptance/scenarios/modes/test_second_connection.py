@@ -25,6 +25,7 @@ from django_idempotency.transactions.connecting import own_connection
 from example_project.demo.ports import reserve_port
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, problem, records, rows
 from tests.acceptance.scenarios.ways import Reply, viewset
+from tests.support.databases.claim_queries import is_claim
 from tests.support.databases.keys import Keys, new_claim
 from tests.support.processes.poolers import pgbouncer
 from tests.support.timing.crowds import Crowd
@@ -204,7 +205,7 @@ def test_a_duplicate_may_keep_trying_for_longer_than_one_try_may_take(site, hand
 @pytest.mark.full
 def test_the_limit_of_the_probe_does_not_end_a_slow_claim(site, handler, settings):
     def delay(execute, sql, params, many, context):
-        if "idempotency_claim" in sql:
+        if is_claim(sql):
             has_waited.set()
             context["connection"].connection.execute("SELECT pg_sleep(3.1)")
         return execute(sql, params, many, context)

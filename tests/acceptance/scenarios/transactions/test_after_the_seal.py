@@ -25,6 +25,7 @@ from example_project.payments.models import Transfer
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, problem, records, rows
 from tests.acceptance.scenarios.table import answers, api_exception, raises
 from tests.acceptance.scenarios.ways import WAYS, Reply
+from tests.support.databases.claim_queries import is_claim
 from tests.support.databases.keys import Keys, new_claim
 from tests.support.payments.outside import lapse
 
@@ -164,7 +165,7 @@ class Breaks(logging.Handler):
 
     def emit(self, record):
         message = record.getMessage()
-        if connection.in_atomic_block and "seal" in message and "idempotency_claim" not in message:
+        if connection.in_atomic_block and "seal" in message and not is_claim(message):
             marks_for_rollback()
 
 

@@ -27,6 +27,7 @@ from tests.acceptance.scenarios.site import Handling, assert_replays, effect, pr
 from tests.acceptance.scenarios.table import answers, api_exception, raises
 from tests.acceptance.scenarios.transaction_helpers import END_SESSION, end_session, postgres_only
 from tests.acceptance.scenarios.ways import WAYS, Reply, every_framework, function, viewset
+from tests.support.databases.claim_queries import is_claim
 from tests.support.payments import invoices
 from tests.support.payments.workshops import commits
 
@@ -345,7 +346,7 @@ def test_an_engine_that_reconnects_during_the_claim_commits_no_half_of_the_write
     cuts = [end_session]
 
     def connect_anew(execute, sql, params, many, context):
-        if cuts and ("idempotency_claim" in sql or "FROM `idempotency_key`" in sql):
+        if cuts and (is_claim(sql) or "FROM `idempotency_key`" in sql):
             cuts.pop()()
             if drops_first:
                 connection.connection = None
