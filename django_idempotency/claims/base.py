@@ -60,7 +60,7 @@ from ..transactions.precautions import Precautions
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
-from .failures import Action, TransactionHealth
+from .endings import HandlerResult, TransactionHealth
 lazy from ..core.wording import spell_duration
 lazy from ..internals.django.proofs import prove_names
 lazy from ..internals.generators import close_generators
@@ -71,36 +71,6 @@ logger = logging.getLogger("django_idempotency")
 
 CLIENT_ERRORS = (BadRequest, Http404, MultiPartParserError, PermissionDenied, SuspiciousOperation)
 """Django makes a 4xx of these."""
-
-
-class HandlerResult(NamedTuple):
-    """The result of a view or a function.
-
-    :param status: the status of the response, or 400 if it shows a form again because the input is wrong.
-    :param record: returns what a retry will receive. It is called only if the outcome is sealed.
-    :param exception: the exception that the response was made from, if any.
-    :param judged_as: a status that decides instead of ``status`` whether the response is recorded.
-    :param discard: closes the streams and files of the response. It is called if the response is not sent.
-    :param may_have_saved: the client gets a status below 400, even if ``status`` is 400. Such a page with form errors
-        may also tell the user that something was saved.
-    :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
-    :param may_be_corrected: a request with other content may take the key of this refusal.
-    :param is_stream: the response is a stream that ``record`` consumes, so it cannot be sent if ``record`` fails.
-    :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
-    :param brings_new_key: the response is a form's page of errors, whose form has another key than the request.
-    """
-
-    status: int
-    record: Callable[[], RecordedResponse]
-    exception: BaseException | None = None
-    judged_as: int | None = None
-    discard: Callable[[], None] = lambda: None
-    may_have_saved: bool = False
-    is_refusal: bool = False
-    may_be_corrected: bool = False
-    is_stream: bool = False
-    action_without_writes: Callable[[], Action] | None = None
-    brings_new_key: bool = False
 
 
 class Reporter(NamedTuple):
@@ -127,6 +97,8 @@ class Claim:
     """A claim, from the attempt to own its key to the end of its transactions. Each mode has a subclass.
 
     :param reporter: None for a sweeper, which has its own reports.
+    :param corrector: what a correction must share with this request, such as its tenancy and caller.
+    :param precondition: the request's headers such as ``If-Match``, which the fingerprint does not cover.
     """
 
     wraps_handler = True
@@ -154,12 +126,6 @@ class Claim:
     writes: Writes | None = None
     """What the handler has written. None where it runs outside the claim's transaction, as in PHASED mode."""
 
-    corrector: tuple[object, ...] = ()
-    """What a correction must share with this request, such as its tenancy and caller. ``claim_key`` sets it."""
-
-    precondition: tuple[str | None, ...] = ()
-    """The request's headers such as ``If-Match``, set by ``claim_key``. The fingerprint does not cover them."""
-
     corrected: Record | None = None
     """The record of a refused request, such as a 400, if this request sends corrected content under the same key."""
 
@@ -175,6 +141,9 @@ class Claim:
         policy: ResolvedPolicy,
         transactions: RequestTransactions,
         reporter: Reporter | None = None,
+        *,
+        corrector: tuple[object, ...] = (),
+        precondition: tuple[str | None, ...] = (),
     ) -> None:
         prove_names()  # A task or a test may claim a key although no system check has run, and no request.
         self.store = store
@@ -182,6 +151,8 @@ class Claim:
         self.row = row
         self.policy = policy
         self.transactions = transactions
+        self.corrector = corrector
+        self.precondition = precondition
         self.after_end: list[Callable[[], None]] = []
         """Callbacks to run when the claim's transactions have ended, whatever the outcome."""
         self._began = monotonic()
@@ -233,7 +204,7 @@ class Claim:
     def before_rendering(self) -> None:
         """Repair a broken transaction, because rendering may query the database. AT_MOST_ONCE mode commits instead."""
 
-    def release(self) -> bool:
+    def roll_back_and_release(self) -> bool:
         """Release the key, and roll back if the mode can. Return ``False`` if this claim does not own it any more."""
         raise NotImplementedError
 
@@ -241,10 +212,10 @@ class Claim:
         """Return whether a record with another owner, found after ``error`` at the COMMIT, means a take-over."""
         return True
 
-    def _finish(self, result: HandlerResult) -> RecordedResponse | None:
+    def _end_with_result(self, result: HandlerResult) -> RecordedResponse | None:
         raise NotImplementedError
 
-    def _abandon(self, error: BaseException | None) -> None:
+    def _end_unsealed(self, error: BaseException | None) -> None:
         raise NotImplementedError
 
     # A claim that commits before its effect has a lease to renew. An ATOMIC claim never starts a renewal.
@@ -314,14 +285,14 @@ class Claim:
         """Whether no claim of a caller controls the transactions that this one runs in."""
         return self.outer is None or not self.outer.wraps_handler
 
-    def give_up(self, error: BaseException) -> None:
+    def withdraw(self, error: BaseException) -> None:
         """End an attempt that ``error`` has stopped, before or after the key was claimed."""
         try:
             if find_current_claim() is self:
                 self.abandon()
             elif connections[self.store.alias].connection is not None and is_cut_short(error):
                 # The claim may have committed before the error. Its key would then stay taken until the lease expires.
-                self.release()
+                self.roll_back_and_release()
             else:
                 self.transactions.roll_back()
         finally:
@@ -333,7 +304,7 @@ class Claim:
         :returns: the response that an operation has sealed. Send it instead of that of the view.
         :raises IdempotencyError: the response of the view must not be sent. Send this error instead.
         """
-        return self._end(partial(self._finish, result))
+        return self._end_and_report(partial(self._end_with_result, result))
 
     def abandon(self, error: BaseException | None = None) -> None:
         """Roll back, and release the key unless an operation has begun under it.
@@ -346,7 +317,7 @@ class Claim:
         if isinstance(error, IdempotencyError):
             error.record_id = self.row.id
         self.close_generators(error)
-        self._end(partial(self._abandon, error))
+        self._end_and_report(partial(self._end_unsealed, error))
 
     def require_connection(self, error: BaseException | None = None) -> None:
         """:raises TransactionConflict: the connection was lost while the view ran. The view's ``error`` is logged."""
@@ -405,7 +376,7 @@ class Claim:
         if is_raw_driver_error or is_in_broken_transaction(error) or may_hide_outage(error):
             self.require_connection(error)
 
-    def _end(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
+    def _end_and_report(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
         """Call ``how`` to end the transactions, and then report the outcomes of the request.
 
         The claim stays current meanwhile, because project code still runs: streaming responses and ``on_commit`` hooks.

@@ -102,7 +102,7 @@ def claim_key(
         transactions.undo_request()  # Roll back at once, because other requests wait for this request's connection.
         if isinstance(claim, Claim):  # The key is claimed, but the transaction that the view needs is lost.
             claim.move_to(connections[alias], claim.transactions)
-            claim.give_up(refusal)
+            claim.withdraw(refusal)
         refusal.record_id = record_id(request.scope, request.key)
         _log_refusal(refusal.record_id, refusal)
         _make_reporter(alias, request, policy, refusal.record_id).report_arrival(outcome_of(refusal))
@@ -121,9 +121,15 @@ def _claim_key_on(
 ) -> Replay | Claim:
     row = _build_row(request, policy)
     reporter = _make_reporter(alias, request, policy, row.id)
-    attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
-    attempt.corrector = corrections.describe_corrector(request)
-    attempt.precondition = corrections.read_precondition(request)
+    attempt = _find_claim_class(policy.mode)(
+        store_for(alias),
+        row,
+        policy,
+        transactions,
+        reporter,
+        corrector=corrections.describe_corrector(request),
+        precondition=corrections.read_precondition(request),
+    )
     try:
         transactions.open()  # This is inside the try, so that the transactions are ended if it fails.
         attempt.precautions.prevent_reconnects()
@@ -137,7 +143,7 @@ def _claim_key_on(
         is_project_error = transactions.has_project_failed or is_in_broken_transaction(error)
         if isinstance(error, DatabaseFailure) and not is_project_error:
             # Keep the fingerprint out of error reports: it could be used to guess a secret in the request.
-            attempt.give_up(without_arguments(error))
+            attempt.withdraw(without_arguments(error))
             drop_after(error, connections[alias])  # Outside a request, as in a task, Django would not close it.
             refusal = InProgress() if attempt.store.has_lost_race(row, error) else StoreUnavailable(error_class(error))
             if isinstance(refusal, StoreUnavailable):
@@ -145,7 +151,7 @@ def _claim_key_on(
             reporter.report_arrival(outcome_of(refusal))
             refusal.record_id = row.id
             raise refusal from error
-        attempt.give_up(error)
+        attempt.withdraw(error)
         drop_if_read_only(connections[alias])
         if isinstance(error, IdempotencyError):
             error.record_id = row.id
@@ -295,7 +301,7 @@ def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, deadli
     if present is not None and present.owner_token == refusal.owner_token:
         return answer
     # The refusal is gone, as when a duplicate has corrected it meanwhile. Start again with the key's own id.
-    attempt.release()
+    attempt.roll_back_and_release()
     attempt.transactions.open()
     attempt.row, attempt.corrected = row, None
     return _claim_when_free(attempt, request, deadline)
@@ -313,7 +319,7 @@ def _choose_refusal(verdict: Verdict) -> IdempotencyError:
 def _accept_claim(attempt: Claim, request: KeyedRequest) -> None:
     arrival = _decide_arrival(request, attempt.policy, None)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
-        attempt.release()
+        attempt.roll_back_and_release()
         raise TooLate(request.present_age, attempt.policy.retention.total_seconds())
     # Not INFO: a log handler that writes to the database would do so in the transaction of each request.
     logger.debug("%s is claimed.", attempt.row.id)

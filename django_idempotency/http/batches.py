@@ -13,8 +13,9 @@ from dataclasses import replace
 from django.db import connections
 from django.http import HttpRequest
 
-from ..claims.base import Claim, HandlerResult, find_current_claim
+from ..claims.base import Claim, find_current_claim
 from ..claims.claim_or_replay import database_for
+from ..claims.endings import HandlerResult
 from ..claims.queue_calls import sender_of_task
 from ..core.policy import ResolvedPolicy
 from ..core.scope import WITHOUT_KEY, is_of_function

@@ -15,7 +15,8 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..awaiting import awaited
-from ..claims.base import Claim, HandlerResult, is_rolled_back
+from ..claims.base import Claim, is_rolled_back
+from ..claims.endings import HandlerResult
 from ..claims.leased import commit_before_claim, release_committed
 from ..core.causes import Reason
 from ..core.contexts import contextmanager
@@ -154,7 +155,7 @@ class PhasedClaim(Claim):
         commit_before_claim(self)
         return self.store.claim_committed(self.row)
 
-    def release(self) -> bool:
+    def roll_back_and_release(self) -> bool:
         return release_committed(self)
 
     def close_generators(self, error: BaseException | None) -> None:
@@ -518,14 +519,14 @@ class PhasedClaim(Claim):
             # was saved, and invite a retry even without a key.
             raise self._annotate_error(OutcomeUnknown()) from error
 
-    def _finish(self, result: HandlerResult) -> RecordedResponse | None:
+    def _end_with_result(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response that the operation has sealed, or None if no operation has begun.
 
         :raises OutcomeUnknown: the operation has begun, and has not finished.
         :raises ImproperlyConfigured: the view returned a success without an operation.
         """
         # If the operation has sealed its response, this does nothing.
-        self._abandon(result.exception)
+        self._end_unsealed(result.exception)
         if self.sealed is None:
             self.require_connection()
         else:
@@ -546,7 +547,7 @@ class PhasedClaim(Claim):
             )
         return self.sealed
 
-    def _abandon(self, error: BaseException | None) -> None:
+    def _end_unsealed(self, error: BaseException | None) -> None:
         """Release the key if no operation has begun, and hold it if the outcome of the operation is unknown.
 
         :raises OutcomeUnknown: the key is held.
@@ -650,7 +651,7 @@ class PhasedClaim(Claim):
         record = None
         # Try twice, because the first statement may fail on a broken connection.
         for _ in range(2):
-            if self.release():
+            if self.roll_back_and_release():
                 return None
             record = self.find_own_record(reason)
             if record is None or record.progress is not None or record.state is State.SEALED:

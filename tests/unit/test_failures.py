@@ -3,7 +3,7 @@
 import pytest
 
 from django_idempotency import OutcomeRules
-from django_idempotency.claims.failures import Action, Facts, TransactionHealth, decide
+from django_idempotency.claims.endings import Action, Facts, TransactionHealth, decide
 from django_idempotency.transactions.writes import Written
 
 NOTHING, INCIDENTAL, EFFECT = Written.NOTHING, Written.INCIDENTAL, Written.EFFECT

@@ -20,6 +20,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from ..core.outcome_rules import Decision
+from ..core.states import RecordedResponse
 from ..transactions.writes import Written
 
 
@@ -47,6 +48,36 @@ class Action(Enum):
 
     RETRY = auto()
     """Roll back, and send 503 instead of the response, so that the client tries again."""
+
+
+class HandlerResult(NamedTuple):
+    """The result of a view or a function.
+
+    :param status: the status of the response, or 400 if it shows a form again because the input is wrong.
+    :param record: returns what a retry will receive. It is called only if the outcome is sealed.
+    :param exception: the exception that the response was made from, if any.
+    :param judged_as: a status that decides instead of ``status`` whether the response is recorded.
+    :param discard: closes the streams and files of the response. It is called if the response is not sent.
+    :param may_have_saved: the client gets a status below 400, even if ``status`` is 400. Such a page with form errors
+        may also tell the user that something was saved.
+    :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
+    :param may_be_corrected: a request with other content may take the key of this refusal.
+    :param is_stream: the response is a stream that ``record`` consumes, so it cannot be sent if ``record`` fails.
+    :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
+    :param brings_new_key: the response is a form's page of errors, whose form has another key than the request.
+    """
+
+    status: int
+    record: Callable[[], RecordedResponse]
+    exception: BaseException | None = None
+    judged_as: int | None = None
+    discard: Callable[[], None] = lambda: None
+    may_have_saved: bool = False
+    is_refusal: bool = False
+    may_be_corrected: bool = False
+    is_stream: bool = False
+    action_without_writes: Callable[[], Action] | None = None
+    brings_new_key: bool = False
 
 
 class TransactionHealth(Struct):
