@@ -12,6 +12,7 @@ from django.db import models, transaction
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.backends.dummy.base import DatabaseWrapper
 from django.db.backends.utils import CursorWrapper
+from django.forms.renderers import BaseRenderer
 from django.http.multipartparser import MultiPartParser
 from django.middleware.csp import ContentSecurityPolicyMiddleware
 from django.template.response import SimpleTemplateResponse
@@ -28,7 +29,8 @@ def prove_names() -> None:
     request = wsgi.WSGIRequest({"REQUEST_METHOD": "GET", "wsgi.input": io.BytesIO()})
     _require(request, "_stream", "_read_started")
     _ = request.body, request.POST
-    response, session = SimpleTemplateResponse(""), SessionBase()
+    # A project without sessions or forms may name a serializer or a renderer that is gone, so neither is imported.
+    response, session = SimpleTemplateResponse(""), SessionBase.__new__(SessionBase)
     ContentSecurityPolicyMiddleware(lambda _: response).process_request(request)
     _require(request, "_body", "_post", "_files", "_csp_nonce")
     csp_override({})(csp_report_only_override({})(lambda _: response))(request)
@@ -40,7 +42,7 @@ def prove_names() -> None:
     _require(base.BaseHandler, "_view_middleware", "_template_response_middleware", "_exception_middleware")
     _require(wsgi.LimitedStream(io.BytesIO(), 0), "_pos")
     _require(MultiPartParser, "sanitize_file_name")
-    _require(forms.Form(), "_errors")
+    _require(forms.Form(renderer=BaseRenderer()), "_errors")
     _require(functional.SimpleLazyObject(list), "_wrapped")
     if utilities := sys.modules.get("django.test.utils"):
         _require(utilities, "_TestState")

@@ -12,6 +12,7 @@ from celery import Celery
 from celery.contrib.django.task import DjangoTask
 from django.contrib.auth.models import Group
 from django.db import connection, transaction
+from django.tasks import task as django_task
 from django.test import override_settings
 from django.urls import reverse
 from django.utils import timezone
@@ -193,6 +194,28 @@ def test_a_task_of_a_hook_is_stored_while_the_broker_is_down_and_sent_later(shop
             down.conf.broker_url = "memory://"
             sweep()
     assert (shop.sent, StagedTask.objects.count()) == (["a"], 0)
+
+
+@django_task
+def run_at_once(): ...
+
+
+@pytest.mark.wide
+def test_after_an_outage_no_message_stays_hidden_for_an_immediate_task_that_has_ended(shop):
+    pytest.importorskip("redis")
+
+    def act():
+        shop.write()
+        run_at_once.enqueue()
+        for text in "abc":
+            down.send_task("shop.notify", [text])
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"redis://127.0.0.1:{closed.getsockname()[1]}"
+        with Celery(str(uuid4()), broker=url, set_as_current=False, fixups=[]) as down:
+            assert shop.post(act).status_code == 201
+    assert StagedTask.objects.filter(due_at__lt=timezone.now() + timedelta(minutes=2)).count() == 3
 
 
 @pytest.mark.wide

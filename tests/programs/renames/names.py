@@ -21,9 +21,13 @@ OWNERS = {
     "_csp_context_processor_configured": [],
     "_csp_middleware": [],
     "_csp_policy_contains_nonce": [],
-    # A parameter of the admin's URLs, for which Django has no object to ask. It only decides to which list "Close"
-    # leads, and tests/packages/internals/test_django_admin.py has its test.
+    # These are names in the admin's HTML, for which Django has no object to ask, and which projects' own templates use.
+    # The tests of the admin look for them in Django's pages, or send them.
+    "_addanother": [],
     "_changelist_filters": [],
+    "_continue": [],
+    "_save": [],
+    "_saveasnew": [],
 }
 """The libraries in which to rename a name. By default, those are all whose source has it."""
 

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 from asgiref.sync import async_to_sync
 from django import forms
-from django.core.exceptions import PermissionDenied
+from django.core.exceptions import PermissionDenied, ValidationError
 from django.db import connections, transaction
 from django.http import HttpResponse
 from django.shortcuts import render
@@ -113,7 +113,15 @@ class TestUnderAnAtMostOnceView:
     """It has no transaction, so a view that it covers needs one of its own."""
 
     @pytest.mark.parametrize("way", [function, viewset])
-    @pytest.mark.parametrize("end", [write_and_raise(RuntimeError()), lambda call: effect() and Reply(503, {})])
+    @pytest.mark.parametrize(
+        "end",
+        [
+            write_and_raise(RuntimeError()),
+            write_and_raise(ValidationError("of full_clean()")),
+            lambda call: effect() and Reply(503, {}),
+        ],
+        ids=["exception", "full_clean", "503"],
+    )
     def test_a_crash_keeps_no_debit(self, site, mode, way, end):
         site.add(handing_to(way(end, {"mode": mode}, "Inner")))
         assert (site.send().status_code // 100, rows()) == (5, 0)
