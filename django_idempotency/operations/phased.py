@@ -1,4 +1,10 @@
-"""PHASED mode: the claim commits first. Then an operation commits each of its steps, and seals in the last one."""
+"""PHASED mode: the claim commits first. Then an operation commits each of its steps, and seals in the last one.
+
+A checkout may have the *phase* "reserve" (a transaction), the *call* "charge" (a request to a bank), and ``op.finish``,
+which *seals*: it stores the response in the key's *record*. The *claim* is one attempt's ownership of that record, for
+as long as it renews its *lease*. If the attempt fails before its first step, the key is *released* (the record is
+deleted). After that it is *held*, until a retry or a *sweeper*, a background job, takes over and goes on.
+"""
 
 import logging
 import sys
@@ -72,30 +78,26 @@ logger = logging.getLogger("django_idempotency")
 
 
 def token_after_answer(owner_token: UUID) -> UUID:
-    """Return the owner token that a claim gets when ``answer_call`` records an answer while its owner is running.
+    """Return the record's new owner token if a webhook answers a call while the worker is still waiting for the bank.
 
-    The old token cannot overwrite that answer, and the owner can tell by the new one that nobody else has the key.
+    The old token no longer writes, so the worker cannot overwrite the answer. It recognises the new one, and goes on.
     """
     return uuid5(owner_token, "answered")
 
 
 def _is_expected(error: BaseException | None) -> bool:
-    """Return whether ``error`` only asks to come back later, so that the log needs no traceback of it."""
+    """Return whether ``error`` only asks to come back later, as for a pending payment, and so needs no traceback."""
     if isinstance(error, NotKnownYet):
         return True
     return isinstance(error, IdempotencyError) and bool(error.retry_after)
 
 
 def _was_replaced(driver: object, connection: BaseDatabaseWrapper) -> bool:
-    """Return whether Django has closed or replaced this connection of the driver."""
     return driver is not None and driver is not connection.connection
 
 
 class PhasedClaim(Claim):
-    """A claim that an operation advances and seals, in one transaction for each step.
-
-    The view runs outside these transactions. Its own writes commit at once.
-    """
+    """Each step has its own transaction. The view runs outside them, so its own writes commit at once."""
 
     block: Block
     """The transaction of the latest phase."""
@@ -104,28 +106,26 @@ class PhasedClaim(Claim):
     """The committed steps of the operation. None before its first phase or call."""
 
     _stored: ProgressColumns | None = None
-    """What the record has, if the next write may append to it. See ``_note_committed``."""
+    """The steps as this attempt has last stored them, if the next write may append to them. See ``_note_committed``."""
 
     doubt: LoggableError | None = None
-    """Why the outcome of the last call is unknown, if it is."""
+    """Why the last call has no answer, such as a time-out or a 429."""
 
     origin: Origin | None = None
-    """Where the last error was raised, until the next step begins."""
+    """Where the last error was raised, such as "in the phase 'reserve'", for the reason that a held key shows."""
 
     _unconfirmed: LoggableError | None = None
-    """The last COMMIT, if it is unknown whether it succeeded, or reached the standby. No other step may follow it.
-
-    A step sets this just before its COMMIT. So if it is None when a step fails, that step has not committed.
-    """
+    """Set from just before a step's COMMIT until we know its outcome. If the connection breaks meanwhile, or no standby
+    confirms it, this stays set, and no step may follow, even if the operation catches the error."""
 
     _has_run = False
-    """Whether this attempt has reached the operation."""
+    """False until the view calls the operation. A view may refuse a retry before that, as with "already paid"."""
 
     _has_lost_connection = False
     """Whether Django has closed or replaced the connection during a step. See ``require_same_connection``."""
 
     _stale_after = 0.0
-    """The operation's ``stale_after``, in seconds."""
+    """The seconds from the end of the lease until a sweeper may take over."""
 
     _is_durable = True
     """False inside a ``TestCase``, where the transaction of a phase is only a savepoint."""
@@ -134,16 +134,18 @@ class PhasedClaim(Claim):
     """The record as it was when this attempt took it over."""
 
     begin_call: Callable[[float], bool] | None = None
-    """A sweeper's hook. It gets the time-out of each call, and returns False if no time is left for it."""
+    """Set by a sweeper. It gets the time-out of each call, and returns False if the sweeper's task would end sooner."""
 
     handled_before_phase: BaseException | None = None
-    """The exception in whose ``except`` block the running phase has begun."""
+    """In ``except Declined: op.phase(...)``, that exception. The outbox sends tasks of an ``except`` block even after a
+    rollback, and must not treat the tasks of this whole phase so."""
 
     _was_left_open = False
-    """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
+    """Whether a failed phase left a generator paused inside ``atomic()``. A variable of the operation may refer to it,
+    so it can be closed only once the exception has left the operation."""
 
     _driver: object = None
-    """The connection of the driver when the view began."""
+    """The psycopg connection, for example, that Django had when the view began."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -169,14 +171,14 @@ class PhasedClaim(Claim):
             super().end_lease_later()
 
     def require_resumable(self, record: Record) -> None:
-        """:raises Held: for example, because a call would be sent again and could have a second effect."""
+        """Raise ``Held`` if this retry must not go on yet, as when it would repeat a charge at a bank without keys."""
         if record.progress is None:
             return
         definition = find_definition(record.progress.operation)
         if definition is None:
             raise Held
         if record.needs_review:
-            raise Held  # An operator may be doing by hand what this request would do again.
+            raise Held  # Staff may be refunding by hand right now, and this retry would refund again.
         wait = wait_for_sweeper(definition, record)
         if (call := record.progress.awaited_call) is not None:
             if call.system not in definition.systems:
@@ -194,16 +196,18 @@ class PhasedClaim(Claim):
         # Read the record again: the old owner may have committed a step before the take-over.
         now = self.store.find(self.row.id)
         if now is None or now.owner_token != self.row.owner_token:
-            return False  # It is taken over again, or a replica has answered, which may lack steps.
+            # Another retry has taken over from us, or we have read from a replica that lacks the last steps.
+            return False
         self.taken_over, self.progress = now, now.progress
-        # An operation that has begun keeps its stored fingerprint, so that its derived keys stay the same.
+        # An old release may have begun the operation. Its fingerprint scheme decides which keys the calls send, so keep
+        # it. With other keys, the bank would charge again.
         self.row = replace(self.row, fingerprint=now.fingerprint, fingerprint_scheme=now.fingerprint_scheme)
         return True
 
     @property
     def least_steps(self) -> int:
-        # After a failover, the database may lack a phase that has committed. The next write would record it as done,
-        # although its effect is gone. A call keeps its effect, so the next write may record it again.
+        # The phase "reserve" has committed, and a failover has lost it. Our next write would list it as done without
+        # its rows, so that write must fail. A call's lost record may be written again, because the charge still exists.
         return self.progress.steps_to_last_phase if self.progress else 0
 
     def begin(self) -> None:
@@ -211,7 +215,6 @@ class PhasedClaim(Claim):
         self.start_renewal()
 
     def begin_operation(self, definition: Definition) -> None:
-        """Call this before the first step of a run."""
         self._has_run = True
         self._stale_after = definition.stale_after.total_seconds()
         self._is_durable = not db.within_test_case(connections[self.store.alias])
@@ -229,15 +232,14 @@ class PhasedClaim(Claim):
             raise OutcomeUnknown from self._unconfirmed
 
     def require_same_connection(self) -> None:
-        """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.
+        """End this run if Django has reconnected. A retry or a sweeper then begins at the top of the function.
 
-        A new connection lacks what the operation or a middleware has set in the old one, such as the tenant.
+        The operation or a middleware may have run ``SET search_path`` for a tenant, and the new connection lacks that.
         """
         if self._has_lost_connection:
             raise OutcomeUnknown from LostConnection()
 
     def now(self) -> float:
-        """Return the time by the clock of the database."""
         try:
             return self.store.now()
         except Exception as error:
@@ -275,7 +277,8 @@ class PhasedClaim(Claim):
         """Run a function of the project in the open transaction of a phase."""
         with self._other_databases.watch():
             result = awaited(fn())
-        self._require_intact()  # On another connection, the record of the step would commit without its effect.
+        # fn may have closed the connection, and lost its writes. Do not record the phase as done.
+        self._require_intact()
         return result
 
     def _require_intact(self) -> None:
@@ -295,7 +298,7 @@ class PhasedClaim(Claim):
                     yield
                 finally:
                     writes.stop()
-                self._require_intact()  # A codec is project code too, and may have broken the transaction.
+                self._require_intact()  # The project's body_codec has run since, and may have caught a failed query.
                 if deferred := self.transactions.deferred:
                     deferred.store()
         finally:
@@ -307,8 +310,8 @@ class PhasedClaim(Claim):
     def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
         """Begin and end the transaction of a step.
 
-        An error before the COMMIT rolls the step back, and is raised. From the COMMIT on, the record decides: if
-        ``is_recorded`` finds the step in it, an ``Exception`` is only logged, and the operation goes on.
+        An error before the COMMIT rolls the step back, and is raised. After a later one, as from an ``on_commit`` hook,
+        we read the record. If ``is_recorded`` finds the step, we log the error, and the operation goes on.
         """
         connection = connections[self.store.alias]
         if is_autocommit_off(connection):
@@ -341,7 +344,7 @@ class PhasedClaim(Claim):
                 try:
                     close_generators(error, self.handled_by_caller, block.has_inner)
                     self._was_left_open = block.has_inner()
-                    # If project code is at fault, a retry would fail in the same way, so this is not an outage.
+                    # If the phase itself has called connection.close(), each retry would too. Do not report an outage.
                     has_closed_it = db.was_closed(connection) or bool(block.find_fault())
                 finally:
                     block.roll_back()
@@ -349,7 +352,7 @@ class PhasedClaim(Claim):
             block.commit()
         except BaseException as error:
             self.origin = Origin(f"in {what}", type(error))
-            # A worker timeout struck after the block was entered, and left it open.
+            # Gunicorn's time-out may raise SystemExit between __enter__() and the inner try, and leave the block open.
             if db.count_blocks(connection) > len(nesting.blocks):
                 db.rewind(connection, nesting)
             if not isinstance(error, Exception):
@@ -360,11 +363,13 @@ class PhasedClaim(Claim):
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
         finally:
-            self.precautions.send_postponed_unlocks()  # The operation may catch the error, and go on with a slow call.
+            # A phase may have failed to free its advisory lock, because its transaction was broken. Free it now: the
+            # operation may catch the error, and others would wait for that lock during its next slow call.
+            self.precautions.send_postponed_unlocks()
             self._has_lost_connection |= _was_replaced(driver, connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
-        """Return whether only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
+        """Return whether the step has committed despite ``error``, as when a hook of ``on_commit`` has raised it."""
         if self._unconfirmed is None:
             return False
         record = self.find_own_record(error)
@@ -381,7 +386,7 @@ class PhasedClaim(Claim):
         self.doubt = self.origin = None
         self.record(before.with_step(call))
         if self._has_lost_connection:
-            # The call will not be sent. Remove it, or a later attempt would assume that it may have been.
+            # That write has reconnected, so the run ends below. Remove the unsent call, or it would seem to be sent.
             self.record(before)
         self.require_same_connection()
         try:
@@ -389,12 +394,13 @@ class PhasedClaim(Claim):
         except OutcomeUnknown:
             try:
                 self.record(before)
-            finally:  # The operation may catch the error, and must not go on without its call.
+            finally:
+                # No standby has confirmed the call's record. If the operation catches that, it must not skip the call.
                 self._unconfirmed = UnconfirmedCommit(f"{name_step(call)} on a standby")
             raise
 
     def record_call(self, call: Step, before: Progress) -> Step:
-        """Record the outcome of a call, unless an answer from outside came first. Return what is recorded."""
+        """Record the outcome of a call, unless a webhook has recorded one first. Return the one that is recorded."""
         try:
             self.record(before.with_step(call))
         except LeaseLost:
@@ -404,7 +410,7 @@ class PhasedClaim(Claim):
         return call
 
     def accept_outside_answer(self, call: Step) -> Step | None:
-        """If ``answer_call`` has answered the call while this attempt waited, own the key again and return the call."""
+        """If a webhook has answered the call while we waited, adopt the record's new token, and return that answer."""
         try:
             record = self.store.find(self.row.id)
         except DatabaseFailure, IdempotencyError:
@@ -420,20 +426,20 @@ class PhasedClaim(Claim):
         return record.progress.step(call.name)
 
     def note_doubt(self, reason: LoggableError) -> LoggableError:
-        """Remember why a call has no answer, in case the operation catches the error. Return ``reason``."""
+        """Remember why a call has no answer. The operation may catch the error, and the held key must still show it."""
         self.doubt = reason
         return reason
 
     def record(self, progress: Progress) -> Progress:
-        """Commit ``progress``, and return it."""
         self._note_committed(self._write(progress))
         if progress.awaited_call is None:
             self.doubt = None
         return progress
 
     def _note_committed(self, written: ProgressColumns) -> None:
-        # A failover may take the record back to an earlier write, and an append checks only that it has the last step.
-        # That proves the rest only if this attempt has added that step, and has changed nothing before it since.
+        # To save time, the next write may only append its step, and check that the record has the step before. Suppose
+        # this write has changed an earlier step, and added none. If a failover lost it, that check would still pass,
+        # and the change would be gone. So append only after a write that has added a step, or was itself an append.
         has_added_step = len(written.steps) > len(self.progress.steps if self.progress else ())
         if has_added_step or written.kept is not None:
             self._stored = written
@@ -465,7 +471,7 @@ class PhasedClaim(Claim):
 
     def _encode(self, progress: Progress) -> ProgressColumns:
         columns = write_progress(self.row.id, progress, self.store.alias, self._stored)
-        self._stored = None  # Until this write is known to have committed, the record may have either.
+        self._stored = None  # If this write fails, the record may have the old steps or the new, so do not append.
         return columns
 
     def _advance(self, columns: ProgressColumns, lease: float, stale_after: float) -> bool:
@@ -480,11 +486,11 @@ class PhasedClaim(Claim):
         )
         if is_advanced or columns.kept is None:
             return is_advanced
-        # The database may only have lost calls, which a write of all steps records again.
+        # The append found steps missing, as after a failover. If they are only calls, writing all steps restores them.
         return self._advance(replace(columns, kept=None), lease, stale_after)
 
     def record_lost_phases(self, error: Exception) -> None:
-        """If a write was refused because the database has lost phases, record them and the calls that followed.
+        """After a failover has lost "reserve", store that it is lost, and the calls that followed, for a person to see.
 
         Call this outside a transaction.
         """
@@ -502,7 +508,7 @@ class PhasedClaim(Claim):
     # The end of an attempt.
 
     def watch_rest_of_view(self) -> None:
-        """Call this when the operation has returned. Its ``on_commit`` hooks have run by then."""
+        """Watch for writes of the view after its operation has returned, because a sweeper would skip them."""
         self.writes = LateWrites(self.row.scope)
         self.after_end.append(self.writes.log_effect)
 
@@ -515,8 +521,8 @@ class PhasedClaim(Claim):
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)
         if self.sealed is not None and fails_whole_request(error):
-            # The operation has committed. An error from a function called after it would tell the client that nothing
-            # was saved, and invite a retry even without a key.
+            # The operation has charged the card, and the view then called a @once function that raised a 503. That
+            # error would tell the client that nothing was saved, and invite a retry even without a key. So replace it.
             raise self._annotate_error(OutcomeUnknown()) from error
 
     def _end_with_result(self, result: HandlerResult) -> RecordedResponse | None:
@@ -532,7 +538,7 @@ class PhasedClaim(Claim):
         else:
             require_replicated(self.connection)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        # Some projects send each refusal with status 200.
+        # A project's exception handler may send a ValidationError with status 200. That is no success.
         is_success = result.status < 400 and (declared_status(result.exception) or result.status) < 400
         if self.sealed is None and is_success and decision is Decision.SEAL:
             raise ImproperlyConfigured(
@@ -559,14 +565,14 @@ class PhasedClaim(Claim):
         try:
             self._release_or_hold(error)
         except IdempotencyError:
-            # If the process was asked to end, no response can be sent, and the process must end.
+            # After SystemExit, as at a shutdown, our error would become a response and keep the process alive.
             if error is None or isinstance(error, Exception):
                 raise
 
     def _release_or_hold(self, error: BaseException | None) -> None:
         connection = connections[self.store.alias]
         self.health.connection_lost |= db.had_errors(connection) and has_lost_connection(connection)
-        # At the end of an atomic() block, Django replaces a lost connection, and forgets its errors.
+        # If the connection broke in the view's own atomic() block, Django has reconnected since. So ask the old one.
         self.health.connection_lost |= getattr(self._driver, "broken", False)
         hit_failpoint("before_release")
         record = self._try_release(error or UnfinishedOperation())
@@ -591,22 +597,23 @@ class PhasedClaim(Claim):
             self.back_off(self.doubt)
             return self.doubt.backoff
         reason: str = self.explain(self.doubt or error or UnfinishedOperation())
-        if not self._has_run:  # A sweeper asks for a review only if it finds its own reason again.
+        # The view has refused this retry before the operation. Keep the sweeper's reason: it asks for a person only if
+        # it finds the same reason twice in a row, and retries would keep overwriting it.
+        if not self._has_run:
             reason = record.held_reason or reason
         cause = None if _is_expected(error) else error
         if not needs_review and record.progress is not None and record.progress.open_call is None:
-            # No other system can still be working on a call, so a retry may continue at once.
+            # A phase has failed, and no call is under way. So a retry may continue at once.
             self.hold(reason, end_lease=True, cause=cause)
             return self._time_for_sweeper(record)
         self.hold(reason, sweep_after=None if needs_review else 0.0, cause=cause)
         return self._time_for_sweeper(record) + (record.lease_left or 0.0)
 
     def explain(self, error: BaseException) -> Reason:
-        """Return the reason to hold this key with."""
         return build_reason(error, self.progress, self.origin)
 
     def back_off(self, reason: UnexecutedCall) -> None:
-        """Hold the key until the next attempt at a call is due. Nothing is under way, so a sweeper need not wait."""
+        """Hold the key after a 429 or a refused connection, until the next attempt at the call is due."""
         self.end_lease_in(reason.backoff)
         self.hold(self.explain(reason))
         if self.progress is not None and reason.give_up_at < inf:
@@ -616,16 +623,16 @@ class PhasedClaim(Claim):
             )
 
     def end_lease_in(self, seconds: float) -> None:
-        """Keep retries and sweepers away for so long. Then the claim is stale at once, unless a call may arrive yet."""
+        """Keep retries and sweepers away for so long. After a time-out, sweepers also leave the call time to arrive."""
         self.stop_renewal()
         if self.progress is None:
             return
         stale_after = 0.0 if isinstance(self.doubt, UnexecutedCall) else self._stale_after
-        with suppress(DatabaseFailure):  # The lease then ends by itself.
+        with suppress(DatabaseFailure):  # If the database is down, the lease just keeps its old end.
             self._advance(self._encode(self.progress), lease=seconds, stale_after=stale_after)
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
-        """Return ``NeedsReview`` if our idle timeout has ended a phase and too many attempts were made already."""
+        """Ask for a person if our idle timeout keeps ending a phase, as one that computes for long without a query."""
         limit = self.find_elapsed_silence_limit()
         if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None
@@ -635,18 +642,18 @@ class PhasedClaim(Claim):
         )
 
     def _time_for_sweeper(self, record: Record) -> float:
-        """Return the seconds that the client should leave to a sweeper after the lease."""
+        """Return the seconds to add to Retry-After. Each retry gets a new lease, so quick ones keep sweepers out."""
         definition = registry.get(self.progress.operation) if self.progress else None
         if definition is None:
             return 0.0
-        # If the view has refused this retry before the operation, it will refuse the next one too.
+        # If the view has answered "already paid" before the operation, it will again. Only a sweeper gets past that.
         is_retry_useless = not self._has_run or wait_for_sweeper(definition, record) > 0
         return definition.time_for_sweeper.total_seconds() if is_retry_useless else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
         """Release the key and return None, or return the record if an operation has begun under it.
 
-        Only the database knows: the COMMIT of the first phase may have succeeded although its confirmation was lost.
+        ``self.progress`` cannot tell: the first phase may have committed just before the connection broke.
         """
         record = None
         # Try twice, because the first statement may fail on a broken connection.
