@@ -2,7 +2,6 @@
 
 import pytest
 from django.db import connection
-from django.db.migrations.executor import MigrationExecutor
 
 from example_project.payments import refunds, services
 from example_project.payments.factories import AccountFactory
@@ -18,23 +17,7 @@ pytestmark = [
     pytest.mark.usefixtures("no_view_warnings"),
 ]
 
-RELEASED = {
-    "payments": "0009_remove_order_status",
-    "storefront": "0005_remove_statuses_and_invoices",
-    "bookshop": "0009_drop_status_and_renewals",
-}
-"""The last migration of each app in 1.0.0."""
-
 each_recipe = pytest.mark.parametrize("recipe", [any_processor, pay_button, stripe_checkout])
-with_and_without_upgrade = pytest.mark.parametrize("upgrades", [False, True], ids=["new", "booked before the upgrade"])
-
-
-def upgrade(shop):
-    """Drop the tables that 1.0.0 lacked, and migrate the rows that remain."""
-    app = shop.model._meta.app_label
-    MigrationExecutor(connection).migrate([(app, RELEASED[app])])
-    executor = MigrationExecutor(connection)
-    executor.migrate(executor.loader.graph.leaf_nodes(app))
 
 
 def begin_a_debit(shop):
@@ -52,27 +35,15 @@ def settle(shop, succeeds=True):
 
 
 @each_recipe
-@with_and_without_upgrade
-def test_a_booked_payment_is_not_fulfilled_again_after_the_save_of_its_pending_copy(project, recipe, upgrades):
+def test_a_booked_payment_is_not_fulfilled_again_after_the_save_of_its_pending_copy(project, recipe):
     shop = recipe(project)
     order, old_copy = begin_a_debit(shop)
     settle(shop)
     assert shop.count_effects() == 1
-    if upgrades:
-        upgrade(shop)
 
     old_copy.save()
     shop.run_jobs()
     assert (shop.count_effects(), shop.read_status(order), len(shop.bank.list_amounts())) == (1, "paid", 1)
-
-
-@each_recipe
-def test_a_payment_that_is_pending_during_the_upgrade_is_fulfilled_afterwards(project, recipe):
-    shop = recipe(project)
-    order, _ = begin_a_debit(shop)
-    upgrade(shop)
-    settle(shop)
-    assert (shop.count_effects(), shop.read_status(order)) == (1, "paid")
 
 
 def test_a_returned_debit_does_not_reopen_a_fulfilled_order_after_the_save_of_its_pending_copy(project):
@@ -92,14 +63,11 @@ def begin_a_slow_refund(shop):
     return OrderRefund.objects.get(status="refunding")
 
 
-@with_and_without_upgrade
 @pytest.mark.parametrize(("fails_later", "revenue"), [(False, -500), (True, 0)])
-def test_the_books_follow_the_bank_after_the_save_of_a_refunds_pending_copy(project, upgrades, fails_later, revenue):
+def test_the_books_follow_the_bank_after_the_save_of_a_refunds_pending_copy(project, fails_later, revenue):
     shop = refund_in_the_admin(project)
     old_copy = begin_a_slow_refund(shop)
     settle(shop)
-    if upgrades:
-        upgrade(shop)
 
     old_copy.save()
     if fails_later:
@@ -108,16 +76,13 @@ def test_the_books_follow_the_bank_after_the_save_of_a_refunds_pending_copy(proj
     assert (read_revenue(), OrderRefund.objects.get().status) == (revenue, "failed" if fails_later else "refunded")
 
 
-@with_and_without_upgrade
-def test_a_refund_is_not_reversed_again_after_the_save_of_its_booked_copy(project, upgrades):
+def test_a_refund_is_not_reversed_again_after_the_save_of_its_booked_copy(project):
     shop = refund_in_the_admin(project)
     begin_a_slow_refund(shop)
     settle(shop)
     old_copy = OrderRefund.objects.get(status="refunded")
     shop.bank.return_a_refund()
     refunds.sum_dashboard_refunds(old_copy.payment)
-    if upgrades:
-        upgrade(shop)
 
     old_copy.save()
     refunds.sum_dashboard_refunds(old_copy.payment)

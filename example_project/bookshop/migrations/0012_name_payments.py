@@ -1,7 +1,0 @@
-from django.db import migrations
-
-
-class Migration(migrations.Migration):
-    dependencies = [("bookshop", "0011_guard_booked_payments")]
-
-    operations = [migrations.AlterModelOptions(name="payment", options={"verbose_name_plural": "bookshop payments"})]
