@@ -23,12 +23,13 @@ AT_MOST_ONCE = "/drf/was_atomic/"
 
 
 @contextmanager
-def running_workers(codes, database, folder):
+def running_workers(codes, database, folder, **environment):
     """Two workers of each code. The "dying" ones never serve themselves, so they have no threads and can fork."""
     codes = codes | {f"dying {name}": code for name, code in codes.items()}
     with ExitStack() as stack:
         with pytest.MonkeyPatch.context() as patched:
-            patched.setenv("SHOP_URLS", "shop.reserved")
+            for name, value in {"SHOP_URLS": "shop.reserved", **environment}.items():
+                patched.setenv(name, value)
             workers = {name: stack.enter_context(running(code, database, folder)) for name, code in codes.items()}
         yield workers
 
@@ -48,9 +49,10 @@ def deployment(release, database, folder):
 
 
 @pytest.fixture(scope="module")
-def format_8(release, deployment, database, folder):
-    """Add workers that lack AT_MOST_ONCE mode. A narrow run skips the tests that need them, and only those."""
-    with running_workers({"format 8": release(8)}, database, folder) as workers, patch.dict(deployment, workers):
+def earlier_modes(release, deployment, database, folder):
+    """Add workers of the latest release, whose views do not have AT_MOST_ONCE mode yet."""
+    codes = {"earlier": release("latest")}
+    with running_workers(codes, database, folder, SHOP_EARLIER_MODES="1") as workers, patch.dict(deployment, workers):
         yield
 
 
@@ -189,25 +191,25 @@ def test_a_running_correction_keeps_the_other_side_waiting(sides, first):
 
 
 @each_earlier_mode
-def test_a_view_that_now_has_at_most_once_mode_replays_what_its_earlier_mode_has_answered(format_8, sides, path):
+def test_a_view_that_now_has_at_most_once_mode_replays_what_its_earlier_mode_has_answered(earlier_modes, sides, path):
     case = cases.request(sides.key, path)
-    answer = sides.workers["format 8"].ask("post", **case)
+    answer = sides.workers["earlier"].ask("post", **case)
     assert answer["status"] == 201
     assert_retries_run_nothing(sides, case, answer)
 
 
-def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(format_8, sides):
+def test_a_view_that_now_has_at_most_once_mode_does_not_begin_an_old_operation_anew(earlier_modes, sides):
     case = cases.request(sides.key, "/drf/was_phased/")
-    die_in("capture", sides, "format 8", case)
+    die_in("capture", sides, "earlier", case)
     sides.new.ask("post", **case)
     sides.new.ask("sweep")
     assert sides.new.ask("post", **case)["status"] == 201
     assert count_effects(sides) == {"plan": 1, "authorise": 1, "capture": 2, "receipt": 1}
 
 
-def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(format_8, sides):
+def test_a_stale_old_lease_that_at_most_once_mode_has_taken_over_is_not_taken_back(earlier_modes, sides):
     case = cases.request(sides.key, "/drf/was_leased/")
-    die_in("run", sides, "format 8", case)
+    die_in("run", sides, "earlier", case)
     die_in("run", sides, "new", case)
     assert_interrupted(sides, case)
 

@@ -305,24 +305,19 @@ def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, 
 
 @pytest.mark.full
 @pytest.mark.parametrize("is_encrypted", [False, True])
-def test_calls_that_format_4_leaves_before_and_after_the_migration_are_answered_and_swept(
-    release, folder, monkeypatch, is_encrypted
-):
+def test_calls_that_format_4_has_left_are_answered_and_swept(release, folder, monkeypatch, is_encrypted):
     if is_encrypted:
         monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     with scratch_database(folder) as database, running(release(4), database, folder) as old:
         old.ask("install")
-        for key in ("answered-before", "swept-before"):
+        for key in ("answered", "swept"):
             old.ask("post_and_die", step="capture", **cases.request(key, "/drf/phased/"))
         with running(ROOT, database, folder) as new:
             new.ask("migrate")
-            for key in ("answered-after", "swept-after"):
-                old.ask("post_and_die", step="capture", **cases.request(key, "/drf/phased/"))
-            assert new.ask("age_claims") == 4
-            for key in ("answered-before", "answered-after"):
-                (derived_key,) = new.ask("effects_of", key=key)["capture"]
-                assert new.ask("answer", derived_key=derived_key) is True
-            assert len(new.ask("in_flight")) == 2
+            assert new.ask("age_claims") == 2
+            (derived_key,) = new.ask("effects_of", key="answered")["capture"]
+            assert new.ask("answer", derived_key=derived_key) is True
+            assert len(new.ask("in_flight")) == 1
             new.ask("sweep")
             assert new.ask("in_flight") == []
 

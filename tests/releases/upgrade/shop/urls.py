@@ -1,5 +1,6 @@
 """Each policy on a plain view and on one of the REST framework."""
 
+import os
 import zlib
 from datetime import timedelta
 from importlib import import_module
@@ -43,11 +44,10 @@ POLICIES = {
     "subscription": build_webhook_policy(hook=tenant),
 }
 
-# A deployment gives these views the mode AT_MOST_ONCE, while workers without that mode still serve them in another.
+# A deployment gives these views the mode AT_MOST_ONCE, while other workers still serve them in the earlier one.
 for earlier in IdempotencyMode.ATOMIC, IdempotencyMode.LEASED, IdempotencyMode.PHASED:
-    POLICIES[f"was_{earlier.value}"] = IdempotencyPolicy(
-        mode=getattr(IdempotencyMode, "AT_MOST_ONCE", earlier), max_wait=timedelta(milliseconds=200)
-    )
+    mode = earlier if "SHOP_EARLIER_MODES" in os.environ else getattr(IdempotencyMode, "AT_MOST_ONCE", earlier)
+    POLICIES[f"was_{earlier.value}"] = IdempotencyPolicy(mode=mode, max_wait=timedelta(milliseconds=200))
 
 
 def serve(request, policy, respond):
