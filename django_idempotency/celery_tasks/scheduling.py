@@ -49,7 +49,8 @@ def _is_instance(scheduler: object, module: str, name: str) -> bool:
 def _reconcile_rows(automatic: Schedule, *, is_wanted: bool) -> Schedule:
     """Delete our rows of django-celery-beat unless they are wanted, and return the entries that it should add.
 
-    An entry would overwrite what somebody has changed in its row. A row of the project counts even if it is disabled.
+    Leave out an entry that has a row: it would overwrite an interval that somebody has changed in the admin. If the
+    project has a row of its own for a job, even a disabled one, add nothing.
     """
     rows = import_string("django_celery_beat.models.PeriodicTask").objects.filter(task__startswith=_PREFIX)
     # tenant-schemas-celery appends "@" and a schema to each name.
