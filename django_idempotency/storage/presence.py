@@ -9,6 +9,8 @@ from uuid import UUID
 
 from django.db import connections, models
 
+from ..transactions.own_sql import fetch_rows
+
 _ID: models.UUIDField[UUID, UUID] = models.UUIDField()
 
 
@@ -16,6 +18,4 @@ def has_any_record(alias: str, ids: Sequence[UUID]) -> bool:
     """An expired record counts too."""
     connection = connections[alias]
     statement = f"SELECT 1 FROM idempotency_key WHERE id IN ({', '.join(['%s'] * len(ids))})"  # noqa: S608
-    with connection.cursor() as cursor:
-        cursor.execute(statement, [_ID.get_db_prep_value(each, connection) for each in ids])
-        return cursor.fetchone() is not None
+    return bool(fetch_rows(connection, statement, [_ID.get_db_prep_value(each, connection) for each in ids]))
