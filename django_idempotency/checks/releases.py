@@ -10,7 +10,8 @@ from ..claims.queue_calls import missing_methods
 from ..internals.django.proofs import prove_names
 
 TESTED_DJANGO = (6, 1)
-"""The newest feature release. With an upper bound in pyproject.toml, pip would choose an older release of ours."""
+"""For a newer Django, a check warns. With an upper bound in pyproject.toml, pip would install an older release of
+this package instead, which has no such bound."""
 
 
 def check_django(**_: object) -> list[CheckMessage]:

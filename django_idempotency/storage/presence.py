@@ -1,7 +1,8 @@
 """Ask whether some ids have a record, with the same plain statement on every database.
 
-Each request with a key asks for days after a view was renamed, and the ORM would nearly double what its key costs.
-Most of what remains is the server's work on each partition, which sending this with the claim would not save.
+For days after a project has renamed a view, each request looks for a record under the old name too. With the ORM, that
+would nearly double the cost of its key. Sending the query with the claim would gain little, because most of the
+remaining time is the server's work on each partition.
 """
 
 from collections.abc import Sequence

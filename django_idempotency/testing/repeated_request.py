@@ -50,7 +50,7 @@ class Request:
         return replace(self, headers={**self.headers, **self.sign(force_bytes(self.body), self.headers)})
 
     def send(self, client: APIClient) -> HttpResponse:
-        # A copy, because a client keeps the exception of its last request, and threads would mix them up.
+        # We copy the client, because it keeps the exception of its last request, and threads would mix those up.
         send: Callable[..., HttpResponse] = copy(client).generic  # Its stub takes no bytes.
         headers = self.with_signature().headers
         return send(self.method, self.url, self.body, content_type=self.content_type, headers=headers)
@@ -161,7 +161,7 @@ def _fork(act: Callable[[], HttpResponse]) -> tuple[int, Connection]:
     except BaseException:  # noqa: BLE001 - this process has no caller
         traceback.print_exc()
     finally:
-        # Without the clean-up of the test runner, whose copy this process is.
+        # This fork is a copy of the test runner. A normal exit would run its clean-up, and drop the test database.
         os._exit(0)
 
 

@@ -41,7 +41,6 @@ class _Forms(HTMLParser):
 
 
 def note_forms_without_key(response: HttpResponseBase) -> None:
-    """Report each such form in the response of a test client."""
     if not isinstance(response, HttpResponse) or "html" not in response.get("Content-Type", ""):
         return
     if getattr(getattr(response, "accepted_renderer", None), "format", None) == "api":
