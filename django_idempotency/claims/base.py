@@ -1,7 +1,8 @@
 """What the claims of all modes share: how a claim is sealed or released, and which outcomes are reported.
 
 A ``Claim`` gets the key in ``try_claim``, and ``prepare_handler`` makes it the current claim. After the handler (the
-view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception.
+view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception. An attempt
+that fails before its handler ends in ``withdraw``.
 
 A request reports how it arrived, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports how it ended,
 such as RELEASED.
@@ -21,6 +22,7 @@ from django.db import Error as DatabaseFailure, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import Http404
 from django.http.multipartparser import MultiPartParserError
+from msgspec import Struct
 
 from ..core.errors import (
     BrokenTransaction,
@@ -60,7 +62,7 @@ from ..transactions.precautions import Precautions
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
-from .endings import HandlerResult, TransactionHealth
+from .endings import HandlerResult
 lazy from ..core.wording import spell_duration
 lazy from ..internals.django.proofs import prove_names
 lazy from ..internals.generators import close_generators
@@ -71,6 +73,25 @@ logger = logging.getLogger("django_idempotency")
 
 CLIENT_ERRORS = (BadRequest, Http404, MultiPartParserError, PermissionDenied, SuspiciousOperation)
 """Django makes a 4xx of these."""
+
+
+class TransactionHealth(Struct):
+    """What has gone wrong with the transactions of a claim. Update it before a rollback makes Django forget."""
+
+    had_operational_error: bool = False
+    """A query has failed, as in a lock time-out. ``IntegrityError`` and ``DataError`` do not count."""
+
+    connection_lost: bool = False
+    """The server or the network has ended the connection."""
+
+    closed_by_view: bool = False
+    """The view has closed its own connection, so a retry would fail in the same way."""
+
+    broken_by_view: bool = False
+    """The view left the key's transaction unable to commit, so its writes were undone before the rendering."""
+
+    marked_for_rollback: frozenset[str] = frozenset()
+    """The aliases that Django would roll back without a key, as it does after an exception in the REST framework."""
 
 
 class Reporter(NamedTuple):
@@ -358,6 +379,7 @@ class Claim:
 
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: the view raised a temporary database error, so a retry can succeed."""
+        # After a deadlock we do not run the view again ourselves, because that would repeat its calls to other systems.
         self.refuse_if_race_lost(error)
         first = find_first_failure(error)
         is_raw_driver_error = self.is_raw_driver_error(error)

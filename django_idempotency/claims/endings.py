@@ -1,27 +1,57 @@
-"""Decide what becomes of a key and of the view's writes after anything but a plain success, in ATOMIC and LEASED mode.
+"""What becomes of a key and of the handler's writes, once the handler has a response.
 
-This module only decides. ``transactional.py`` gathers the facts and carries the decision out. An exception that nobody
-turns into a response does not come here, because it always releases the key.
+The caller of ``Claim.finish`` names the ``Kind`` of the response. The outcome rules say whether it is *final*, as 201
+and 402 are. A final response is recorded. For any other, ``TABLE`` has the ``Action``, which the claim carries out.
+Before it reads the table, each mode deals with what only it can meet, such as a broken transaction.
 
-A *refusal* is a response such as 400, by which the view rejects the request without having crashed.
+A view may count a wrong code, and then answer 400. A rollback would undo the count, and a release without a rollback
+would let the retry count again. So a refusal after a write is recorded with that write.
 
-A refusal after a write is recorded with that write. A rollback would undo a count of wrong codes, and a release without
-a rollback would let the retry write again.
-
-After a deadlock or a serialization failure, the client gets 503 and retries, even if the view has caught the error and
-returned 400. The package does not run the view again by itself, because that would repeat the view's calls to other
-systems, which no rollback undoes.
+An exception that nobody turns into a response goes to ``Claim.abandon`` instead. PHASED mode needs no table either,
+because the operation has sealed or held the key before the view has its response.
 """
 
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from msgspec import Struct
-
-from ..core.outcome_rules import Decision
 from ..core.states import RecordedResponse
-from ..transactions.writes import Written
+
+
+class Kind(Enum):
+    """What the handler has done. An exception is *masked* if the project answers it with a status below 400."""
+
+    SUCCESS = auto()
+    """It has returned a status below 400."""
+
+    REFUSAL = auto()
+    """It has rejected the request with a 4xx, returned or raised."""
+
+    FAILURE = auto()
+    """It has ended in a 5xx, or in a 4xx whose writes must not stay, as in a webhook or a function."""
+
+    FORM_ERRORS = auto()
+    """It has returned 200 with a page whose forms all have errors. The page may also say that something was saved."""
+
+    MASKED_REFUSAL = auto()
+    """It has raised an exception that stands for a 4xx, such as ``Http404``, or that leads to a page of form errors."""
+
+    MASKED_OWN = auto()
+    """It has raised an exception of the project, such as ``WrongPin``. That may also follow a success."""
+
+    MASKED_CRASH = auto()
+    """It has raised any other exception, or one whose writes must not stay."""
+
+
+class SpecialKey(Enum):
+    """These keys have a row of their own, which replaces that of each kind but FAILURE and MASKED_CRASH."""
+
+    SINGLE_USE = auto()
+    """The key takes no correction. That of a form is one, because a second click may differ from the first."""
+
+    REPLACED = auto()
+    """The response is a page of errors whose form has a new key. A customer may order under that key, go Back, and
+    resubmit the old one. A fresh page would bring a third key, and so a second order, but a replay does not."""
 
 
 class Action(Enum):
@@ -29,13 +59,10 @@ class Action(Enum):
     """Record the response, and commit it with those writes of the view that have not been undone."""
 
     SEAL_UNTIL_CORRECTED = auto()
-    """Record a refusal only because its view has written. A corrected request may take the key."""
+    """Record a refusal only because its view may have written. A corrected request may take the key."""
 
     SEAL_PROVISIONALLY = auto()
     """Record the response to a form whose view has had no effect, until other content takes its key."""
-
-    UNDO_AND_SEAL = auto()
-    """Roll the writes back, because they cannot commit, and record the error response without them."""
 
     RELEASE = auto()
     """Roll back, and send the response without recording it. A retry runs the view again."""
@@ -43,11 +70,50 @@ class Action(Enum):
     COMMIT_AND_RELEASE = auto()
     """Send the response without recording it, but keep writes such as those to the session."""
 
-    REFUSE = auto()
-    """Roll back, and send 500 instead of the response. The view has a bug, which a retry would meet again."""
+    INTERRUPT = auto()
+    """Send the response without recording it, and keep the key. A retry gets the problem ``interrupted``."""
 
-    RETRY = auto()
-    """Roll back, and send 503 instead of the response, so that the client tries again."""
+
+class Row(NamedTuple):
+    """The actions in ATOMIC and LEASED mode, by what is ``Written``, and the action in AT_MOST_ONCE mode."""
+
+    nothing: Action
+    incidental: Action
+    effect: Action
+    at_most_once: Action
+
+
+_SEAL, _UNTIL_CORRECTED, _PROVISIONALLY = Action.SEAL, Action.SEAL_UNTIL_CORRECTED, Action.SEAL_PROVISIONALLY
+_RELEASE, _COMMIT_RELEASE, _INTERRUPT = Action.RELEASE, Action.COMMIT_AND_RELEASE, Action.INTERRUPT
+
+TABLE: frozendict[Kind | SpecialKey, Row] = frozendict({
+    #                          nothing         incidental       effect            at_most_once
+    Kind.SUCCESS:          Row(_RELEASE,       _COMMIT_RELEASE, _SEAL,            _SEAL),
+    Kind.REFUSAL:          Row(_RELEASE,       _COMMIT_RELEASE, _UNTIL_CORRECTED, _UNTIL_CORRECTED),
+    Kind.FAILURE:          Row(_RELEASE,       _RELEASE,        _RELEASE,         _INTERRUPT),
+    Kind.FORM_ERRORS:      Row(_RELEASE,       _COMMIT_RELEASE, _UNTIL_CORRECTED, _UNTIL_CORRECTED),
+    Kind.MASKED_REFUSAL:   Row(_RELEASE,       _COMMIT_RELEASE, _UNTIL_CORRECTED, _UNTIL_CORRECTED),
+    Kind.MASKED_OWN:       Row(_RELEASE,       _COMMIT_RELEASE, _SEAL,            _SEAL),
+    Kind.MASKED_CRASH:     Row(_RELEASE,       _RELEASE,        _SEAL,            _INTERRUPT),
+    SpecialKey.SINGLE_USE: Row(_RELEASE,       _COMMIT_RELEASE, _SEAL,            _SEAL),
+    SpecialKey.REPLACED:   Row(_PROVISIONALLY, _PROVISIONALLY,  _SEAL,            _SEAL),
+})  # fmt: skip
+"""The writes of a crash are undone first, so its effect is one that no rollback reaches, such as a sent task."""
+
+KEPT_REFUSALS = frozendict({
+    Kind.REFUSAL: Kind.FAILURE,
+    Kind.FORM_ERRORS: Kind.SUCCESS,  # The page may say that something was saved, so its writes stay all the same.
+    Kind.MASKED_REFUSAL: Kind.MASKED_CRASH,
+    Kind.MASKED_OWN: Kind.MASKED_CRASH,
+})  # fmt: skip
+"""The refusals whose writes stay, each with its kind where they should not, as under a rule that releases it."""
+
+
+class IdlePage(Enum):
+    """A page of a form's view that has written nothing, not even to the session. Its action replaces SEAL."""
+
+    FORM = Action.SEAL_PROVISIONALLY
+    EXPORT = Action.COMMIT_AND_RELEASE  # An admin action may stream from a cursor, which a rollback would close.
 
 
 class HandlerResult(NamedTuple):
@@ -56,152 +122,26 @@ class HandlerResult(NamedTuple):
     :param status: the status of the response, or 400 if it shows a form again because the input is wrong.
     :param record: returns what a retry will receive. It is called only if the outcome is sealed.
     :param exception: the exception that the response was made from, if any.
-    :param judged_as: a status that decides instead of ``status`` whether the response is recorded.
+    :param judged_as: a status that decides instead of ``status`` whether the response is final.
     :param discard: closes the streams and files of the response. It is called if the response is not sent.
-    :param may_have_saved: the client gets a status below 400, even if ``status`` is 400. Such a page with form errors
-        may also tell the user that something was saved.
-    :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
-    :param may_be_corrected: a request with other content may take the key of this refusal.
     :param is_stream: the response is a stream that ``record`` consumes, so it cannot be sent if ``record`` fails.
-    :param action_without_writes: returns what to do instead of a seal if the handler has written nothing to a database.
-    :param brings_new_key: the response is a form's page of errors, whose form has another key than the request.
+    :param find_idle_page: is set for the page of a form's view. It returns None if the view has changed the session.
     """
 
+    kind: Kind
     status: int
     record: Callable[[], RecordedResponse]
     exception: BaseException | None = None
     judged_as: int | None = None
+    special_key: SpecialKey | None = None
     discard: Callable[[], None] = lambda: None
-    may_have_saved: bool = False
-    is_refusal: bool = False
-    may_be_corrected: bool = False
     is_stream: bool = False
-    action_without_writes: Callable[[], Action] | None = None
-    brings_new_key: bool = False
-
-
-class TransactionHealth(Struct):
-    """What has gone wrong with the transactions of a claim. Update it before a rollback makes Django forget."""
-
-    had_operational_error: bool = False
-    """A query has failed, as in a lock time-out. ``IntegrityError`` and ``DataError`` do not count."""
-
-    connection_lost: bool = False
-    """The server or the network has ended the connection."""
-
-    closed_by_view: bool = False
-    """The view has closed its own connection, so a retry would fail in the same way."""
-
-    broken_by_view: bool = False
-    """The view left the key's transaction unable to commit, so its writes were undone before the rendering."""
-
-    marked_for_rollback: frozenset[str] = frozenset()
-    """The aliases that Django would roll back without a key, as it does after an exception in the REST framework."""
-
-
-class Facts(NamedTuple):
-    """What is known once the view has its response."""
-
-    rule: Decision
-    """What the outcome rules of the policy say about the response."""
-
-    status: int
-
-    raised: bool
-    """An exception handler made the response from an exception of the view."""
-
-    may_have_saved: bool
-    """The response is a page with form errors, which may also tell the user that something was saved."""
-
-    keeps_writes: bool
-    """The response is a refusal, and what the view wrote before it must stay, as it would without this package."""
-
-    health: TransactionHealth
-
-    key_alias: str
-
-    broken_aliases: set[str]
-    """The databases whose transaction can only roll back now."""
-
-    find_writes: Callable[[], Written]
-    """What the view has written. It is a function, because it may send a query."""
-
-    has_fault: Callable[[], bool]
-    """Whether the view has ended a transaction by hand, left an ``atomic()`` block open, or replaced its connection.
-
-    It is asked only if needed: a fault that is found is remembered, though a streamed response may yet close its block.
-    """
-
-    may_be_corrected: bool = True
-    """A request with other content may take the key of the refusal."""
-
-    is_worth_a_replay: bool = False
-    """The response is a page of errors with a new key, which a second click or a resubmission must get too."""
-
-    is_made_up_for: bool = False
-    """The exception handler has written and answered with a success, as when it creates a missing row."""
+    find_idle_page: Callable[[], IdlePage | None] | None = None
 
     @property
     def is_success(self) -> bool:
-        return self.status < 400 and not self.raised
-
-    @property
-    def is_error(self) -> bool:
-        """The response tells the client that the request has failed, so a rollback does not contradict it."""
-        return self.status >= 400 and not self.may_have_saved
-
-    @property
-    def cannot_commit(self) -> bool:
-        # After an exception, the REST framework marks the other databases for rollback. That does not hinder the seal.
-        return self.key_alias in self.broken_aliases if self.raised else bool(self.broken_aliases)
+        return self.status < 400 and self.exception is None
 
 
-def decide(facts: Facts) -> Action:
-    """Return the action of the first rule that applies. Before any seal, the transactions are checked once more."""
-    # The view may have turned the outage into a 400, which clients do not retry.
-    if facts.health.connection_lost:
-        return Action.RETRY
-
-    # The client must not hear of writes that are rolled back.
-    if _reports_lost_writes(facts):
-        return Action.REFUSE
-
-    # A 5xx, a temporary client error such as 429, or an error that the database may have caused.
-    if _may_succeed_later(facts):
-        return _decide_by_writes(facts)
-
-    # A final error, but the transaction on another database is broken, or the rendering has broken the key's.
-    if facts.cannot_commit and not facts.has_fault():
-        return Action.UNDO_AND_SEAL
-
-    # A final error such as 402.
-    return Action.SEAL
-
-
-def _reports_lost_writes(facts: Facts) -> bool:
-    if facts.is_error or facts.raised:
-        return False
-    is_broken = facts.cannot_commit or facts.health.broken_by_view
-    return (facts.is_success and is_broken) or facts.has_fault()
-
-
-def _may_succeed_later(facts: Facts) -> bool:
-    failed_after_database_error = facts.health.had_operational_error and (facts.is_error or facts.raised)
-    return facts.rule is Decision.RELEASE or failed_after_database_error
-
-
-def _decide_by_writes(facts: Facts) -> Action:
-    """Release the key, unless the retry would then repeat a write that stays."""
-    if facts.cannot_commit or (facts.is_error and not facts.keeps_writes):
-        return Action.RELEASE
-    if facts.is_made_up_for:
-        return Action.SEAL
-    written = facts.find_writes()
-    if written is Written.EFFECT:
-        # A response that is no error may report what the view has written, so nothing is left to correct.
-        return Action.SEAL_UNTIL_CORRECTED if facts.keeps_writes and facts.may_be_corrected else Action.SEAL
-    if facts.is_worth_a_replay and not facts.health.marked_for_rollback:
-        return Action.SEAL_PROVISIONALLY
-    # Incidental writes, such as those to the session, may be repeated by a retry, so they need no record.
-    is_kept = written is Written.INCIDENTAL and (facts.keeps_writes or not facts.raised)
-    return Action.COMMIT_AND_RELEASE if is_kept else Action.RELEASE
+def find_row(kind: Kind, key: SpecialKey | None) -> Row:
+    return TABLE[kind if key is None or kind in (Kind.FAILURE, Kind.MASKED_CRASH) else key]

@@ -15,7 +15,7 @@ from django.http import HttpRequest
 
 from ..claims.base import Claim, find_current_claim
 from ..claims.claim_or_replay import database_for
-from ..claims.endings import HandlerResult
+from ..claims.endings import HandlerResult, SpecialKey
 from ..claims.queue_calls import sender_of_task
 from ..core.policy import ResolvedPolicy
 from ..core.scope import WITHOUT_KEY, is_of_function
@@ -24,7 +24,7 @@ from ..internals.django import db
 from ..keys import from_form
 from ..transactions.on_commit import is_in_hook
 from .plan import Plan
-from .recording import is_refusal
+from .recording import classify
 from .requests import read_key
 
 _ROLL_BACK = (IdempotencyMode.ATOMIC, IdempotencyMode.LEASED)
@@ -72,8 +72,8 @@ def classify_item(plan: Plan, claim: Claim, status: int, exception: Exception | 
     """Record only the status. The response stays unrendered, because the batch may still change its data."""
     assert claim.outer  # noqa: S101
     claim.outer.form_pages += claim.form_pages  # The batch may send this page, whose errors can then be corrected.
-    recorded = RecordedResponse(status, (), None)
-    return HandlerResult(status, lambda: recorded, exception, is_refusal=is_refusal(status, exception, plan))
+    kind, recorded = classify(status, exception, plan), RecordedResponse(status, (), None)
+    return HandlerResult(kind, status, lambda: recorded, exception, special_key=SpecialKey.SINGLE_USE)
 
 
 def is_of_item(claim: Claim) -> bool:

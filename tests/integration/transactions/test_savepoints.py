@@ -10,7 +10,6 @@ from psycopg.pq import TransactionStatus
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim_or_replay import claim_key
-from django_idempotency.claims.endings import HandlerResult
 from django_idempotency.claims.keyed_request import KeyedRequest
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction
@@ -26,6 +25,7 @@ from django_idempotency.transactions.own_sql import transaction_on
 from django_idempotency.transactions.request import RequestTransactions
 from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.databases.laboratory import LaboratoryFile
+from tests.support.sending.results import result_of
 
 pytestmark = pytest.mark.wide
 
@@ -345,7 +345,7 @@ def test_nothing_travels_through_a_wrapper_of_the_projects(shared_lab, settings)
     with connections[alias].execute_wrapper(tells_the_database_who_asks), owned_key(settings, alias) as execution:
         assert shared_lab.ask("SELECT current_setting('audit.who')", alias=alias) == "ann"
         execution._undo()
-        execution.finish(HandlerResult(201, lambda: CREATED))
+        execution.finish(result_of(201, lambda: CREATED))
     assert records(shared_lab, alias) == 1
     assert connections[alias].savepoint_ids == []
 
@@ -488,7 +488,7 @@ def test_a_request_whose_view_swallowed_an_error_leaves_a_usable_session(shared_
             else:
                 refused = pytest.raises(BrokenTransaction) if status == 201 else nullcontext()
                 with refused:
-                    execution.finish(HandlerResult(status, lambda: CREATED))
+                    execution.finish(result_of(status, lambda: CREATED))
         assert not connections[alias].in_atomic_block
         assert connections[alias].savepoint_ids == []
         assert records(shared_lab, alias) == left, status

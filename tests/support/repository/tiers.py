@@ -11,6 +11,7 @@ DATABASE_PATHS = (
     "tests/acceptance/scenarios/modes/test_second_connection.py",
     "tests/acceptance/scenarios/transactions/test_atomic_requests.py",
     "tests/acceptance/scenarios/transactions/test_commits.py",
+    "tests/acceptance/scenarios/transactions/test_endings.py",
     "tests/acceptance/scenarios/views/test_generated_surroundings.py",
     "tests/acceptance/scenarios/views/test_generated_views.py",
     "tests/acceptance/scenarios/transactions/test_kept_writes.py",

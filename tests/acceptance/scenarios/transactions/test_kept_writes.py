@@ -6,7 +6,6 @@ import weakref
 import pytest
 from django.contrib.auth.models import Group, Permission
 from django.contrib.sessions.models import Session
-from django.core.cache import cache
 from django.db import IntegrityError, OperationalError, connection, transaction
 from django.http import Http404, HttpResponse
 from django.test.utils import CaptureQueriesContext
@@ -14,7 +13,7 @@ from rest_framework.exceptions import ValidationError
 from rest_framework.response import Response
 from rest_framework.views import APIView, exception_handler
 
-from django_idempotency import Decision, IdempotencyPolicy, OutcomeRules
+from django_idempotency import IdempotencyPolicy, OutcomeRules
 from django_idempotency.claims.base import find_current_claim
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
@@ -25,7 +24,7 @@ from tests.acceptance.scenarios.kinds_of_write import READS, list_writes, prepar
 from tests.acceptance.scenarios.rest_framework_helpers import rest_settings
 from tests.acceptance.scenarios.site import Handling, assert_replays, effect, records, rows
 from tests.acceptance.scenarios.table import answers, api_exception, raises
-from tests.acceptance.scenarios.ways import REST, WAYS, Reply, every_framework, function, viewset
+from tests.acceptance.scenarios.ways import REST, WAYS, Reply, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 wide = pytest.mark.wide
@@ -94,17 +93,10 @@ def test_a_read_from_another_database_does_not(site, other):
     assert (site.send().status_code, records()) == (400, 0)
 
 
-@pytest.mark.parametrize("status", [412, 428, 500, 503])
-def test_a_failed_precondition_and_a_server_error_roll_back(site, mode, status):
+@pytest.mark.parametrize("status", [412, 428])
+def test_a_failed_precondition_rolls_back(site, mode, status):
     site.add(viewset(refuses_after(effect, status=status), {"mode": mode}))
     assert (site.send().status_code, rows(), records()) == (status, 0, 0)
-
-
-def test_a_rule_that_releases_rolls_back(site, mode):
-    site.add(
-        viewset(refuses_after(effect), {"mode": mode, "outcomes": OutcomeRules(by_status={400: Decision.RELEASE})})
-    )
-    assert (site.send().status_code, rows(), records()) == (400, 0, 0)
 
 
 @pytest.mark.parametrize("rules", [{}, {"outcomes": OutcomeRules()}], ids=["its own rules", "other rules"])
@@ -139,19 +131,6 @@ def test_a_refusal_after_an_error_in_the_views_own_block_keeps_the_earlier_write
 
 class TestIncidentalWrites:
     """They stay, but the same request runs again."""
-
-    @every_framework
-    @pytest.mark.parametrize("is_raised", [False, True])
-    def test_a_count_in_the_database_cache(self, site, database_cache, way, mode, is_raised):
-        def count(call):
-            cache.set("guesses", cache.get("guesses", 0) + 1)
-            if is_raised:
-                raise Http404
-            return Reply(404)
-
-        site.add(way(count, {"mode": mode}))
-        assert [site.send().status_code for _ in range(3)] == [404] * 3
-        assert (cache.get("guesses"), records()) == (3, 0)
 
     @wide
     def test_a_session_that_the_view_saves(self, site, settings, mode):

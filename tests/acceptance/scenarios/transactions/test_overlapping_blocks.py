@@ -72,6 +72,16 @@ class TestLeftOpen:
         assert (first.getvalue(), again.content) == (b"x" * 30, b"x" * 30)
         assert rows() == 1
 
+    def test_a_stream_that_the_view_has_begun_inside_a_block_is_recorded(self, site):
+        def handle(call):
+            response = streams_in_a_block(call)
+            next(response.streaming_content)
+            return response
+
+        site.add(function(Handling(handle), {}))
+        first, again = site.send(), site.send()
+        assert (first.status_code, again.content, rows()) == (201, b"x" * 20, 1)
+
     def test_a_block_that_is_left_open_is_refused_where_the_savepoint_is_a_block_too(self, site, monkeypatch):
         monkeypatch.setattr(atomic, "savepoint_on", lambda connection, **_: NestedSavepoint(connection))
         site.add(function(Handling(leaves_open, answers()), {}))

@@ -13,7 +13,6 @@ from django.test.utils import CaptureQueriesContext
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim_or_replay import claim_key
-from django_idempotency.claims.endings import HandlerResult
 from django_idempotency.claims.keyed_request import KeyedRequest
 from django_idempotency.conf import current
 from django_idempotency.core.errors import KeyReused, StoreUnavailable
@@ -27,6 +26,7 @@ from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.request import RequestTransactions
 from tests.support.databases.keys import CREATED, Keys, new_claim
 from tests.support.databases.partitions import creating
+from tests.support.sending.results import result_of
 from tests.support.sites.modes import TRANSACTIONAL
 from tests.support.timing.crowds import Crowd
 
@@ -409,7 +409,7 @@ def test_without_cover_that_role_refuses_before_anything_runs_and_says_what_to_r
 
 def test_without_cover_that_role_still_answers_what_is_recorded(lab, settings):
     """The refusal says that nothing was executed."""
-    claim_through_the_service(settings, lab.aliases[0]).finish(HandlerResult(201, lambda: CREATED))
+    claim_through_the_service(settings, lab.aliases[0]).finish(result_of(201, lambda: CREATED))
     drop_partitions(lab, 1)
     with role(lab, "server", *SERVING) as name:
         alias = session_as(lab, name)
@@ -430,7 +430,7 @@ def test_without_a_partition_only_the_same_request_is_replayed_and_only_until_it
     lab, settings, change, refusal
 ):
     """An expired key is free again. Its view would run, and only the seal would fail."""
-    claim_through_the_service(settings, lab.aliases[0]).finish(HandlerResult(201, lambda: CREATED))
+    claim_through_the_service(settings, lab.aliases[0]).finish(result_of(201, lambda: CREATED))
     lab.do(f"UPDATE idempotency_key SET {change}")
     drop_partitions(lab, 1)
     with role(lab, "server", *SERVING) as name:
@@ -560,7 +560,7 @@ def test_a_partition_that_a_request_makes_first_is_there_for_others_while_its_vi
     assert intervals(lab) == before
     with own_connection(lab.aliases[0]) as other, creating(other):
         pass  # nor has anybody who makes more of them to wait for the view
-    execution.finish(HandlerResult(201, lambda: CREATED))
+    execution.finish(result_of(201, lambda: CREATED))
 
 
 @pytest.mark.parametrize("mode", TRANSACTIONAL)
@@ -572,7 +572,7 @@ def test_a_partition_that_is_missing_at_the_seal_is_made_and_nothing_is_lost(lab
     believe_in_cover(alias)
     execution = claim_through_the_service(settings, alias, mode)
     lab.do("INSERT INTO effect VALUES (1)", alias=alias)
-    execution.finish(HandlerResult(201, lambda: CREATED))
+    execution.finish(result_of(201, lambda: CREATED))
     assert lab.ask("SELECT count(*) FROM effect") == 1
     assert lab.ask("SELECT response_status FROM idempotency_key_sealed") == 201
     assert intervals(lab) == before
@@ -589,7 +589,7 @@ def test_a_partition_that_cannot_be_made_at_the_seal_undoes_the_effect_and_frees
         execution = claim_through_the_service(settings, alias, mode)
         lab.do("INSERT INTO effect VALUES (1)", alias=alias)
         with pytest.raises(StoreUnavailable):
-            execution.finish(HandlerResult(201, lambda: CREATED))
+            execution.finish(result_of(201, lambda: CREATED))
         assert lab.ask("SELECT count(*) FROM effect") == 0
         assert lab.ask("SELECT count(*) FROM idempotency_key") == 0
         assert not connections[alias].in_atomic_block
@@ -606,7 +606,7 @@ def test_a_function_that_joins_a_transaction_makes_no_partition(lab, settings):
         believe_in_cover(alias)
         execution = claim_through_the_service(settings, alias, joins=True)
         with pytest.raises(StoreUnavailable, match=r"Run manage\.py idempotency partitions"):
-            execution.finish(HandlerResult(201, lambda: CREATED))
+            execution.finish(result_of(201, lambda: CREATED))
     assert names(lab) == left
 
 
@@ -618,7 +618,7 @@ def test_a_partition_that_nobody_finds_though_it_was_made_is_an_outage(lab, sett
     execution = claim_through_the_service(settings, alias)
     monkeypatch.setattr(coverage, "make_in_emergency", lambda *_, **__: None)
     with pytest.raises(StoreUnavailable, match="no partition"):
-        execution.finish(HandlerResult(201, lambda: CREATED))
+        execution.finish(result_of(201, lambda: CREATED))
 
 
 def test_a_request_does_not_wait_for_an_old_partition_that_a_pruner_has_locked(lab):
