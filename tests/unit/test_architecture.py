@@ -24,6 +24,8 @@ def defines(file, name):
 def name_of(node):
     if isinstance(node, ast.Assign):
         return ast.unparse(node.targets[0])
+    if isinstance(node, ast.AnnAssign):
+        return ast.unparse(node.target)
     return node.name if isinstance(node, ast.FunctionDef | ast.ClassDef) else None
 
 
