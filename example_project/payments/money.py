@@ -3,6 +3,8 @@
 import re
 from decimal import Decimal
 
+from django import forms
+
 # The number of decimal places, from ISO 4217. Other currencies have two.
 _DECIMALS = {
     **dict.fromkeys(("BIF", "CLP", "DJF", "GNF", "ISK", "JPY", "KMF", "KRW"), 0),
@@ -34,3 +36,12 @@ def parse_money(typed: str, currency: str) -> int:
     if not _NUMBER.fullmatch(number) or len(fraction) > decimals:
         raise ValueError(f"{typed!r} is no clear amount in {currency}.")
     return int(units + fraction.ljust(decimals, "0"))
+
+
+def clean_money(typed: str, currency: str) -> int:
+    """Parse the amount of a form's field, or raise that field's error."""
+    try:
+        return parse_money(typed, currency)
+    except ValueError as error:
+        example = format_money(1250 * 10 ** count_decimals(currency), currency)
+        raise forms.ValidationError(f"Enter an amount such as {example}, with no separator of thousands.") from error

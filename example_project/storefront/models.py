@@ -6,6 +6,8 @@ from django.utils import timezone
 class Order(models.Model):
     """No column says whether it is paid, so ``save()`` on an old copy cannot reopen it."""
 
+    CURRENCY = "EUR"
+
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     items = models.JSONField()
     amount = models.PositiveIntegerField(help_text="In euro cents.")

@@ -14,7 +14,7 @@ from .receipts import send_receipt
 logger = logging.getLogger(__name__)
 intents = STRIPE.client.v1.payment_intents
 
-CURRENCY = "eur"
+CURRENCY = Order.CURRENCY.lower()
 WAITS_FOR_CUSTOMER = ("requires_payment_method", "requires_confirmation", "requires_action")
 
 

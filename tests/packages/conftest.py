@@ -45,5 +45,6 @@ def shop(committed, imported_shop, settings, monkeypatch):
         path("shop/", include("example_project.storefront.urls")),
     ]
     settings.ROOT_URLCONF = urls
+    settings.STRIPE_API_KEY = "sk_test_none"  # Only now, or example_project.urls would include the shops too.
     with patch.dict(load_operations(), operations):
         yield Shop(server)

@@ -54,18 +54,18 @@ def search(browser, typed):
     field.clear()
     field.send_keys(typed)
     browser.follow()
-    cells = browser.all("td.field-name_owner, .field-link_to_customer, .field-name_customer")
+    cells = browser.all(".field-name_owner, .field-link_to_customer")
     return sorted(cell.text for cell in cells)
 
 
-@pytest.mark.parametrize("rows", LISTS)
+@pytest.mark.parametrize("rows", [*(f"payments/{rows}" for rows in LISTS), "storefront/payment", "bookshop/payment"])
 def test_a_search_matches_whole_words_and_shows_the_name(browser, subtests, rows):
     add_customer("c1", "Ann", "Lee")
     add_customer("joanna", "Joanna", "Leeds")
     add_customer("c3", "Mary-Ann", "Renée")
     ann, mary = "Ann Lee (c1)", "Mary-Ann Renée (c3)"
     found = {"Ann Lee": [ann], '"lee, ann"': [ann], "ann": [ann, mary], "renée": [mary], "Ren": [], "A.n (": []}
-    browser.open(f"/admin/payments/{rows}/")
+    browser.open(f"/admin/{rows}/")
     for typed, names in found.items():
         with subtests.test(typed):
             assert search(browser, typed) == names

@@ -34,8 +34,8 @@ class Store:
         body = self.browser.get(self.url).json()
         return body["status"], body["payment"]
 
-    def book_transfer(self, amount=5000):
-        return add_in_the_admin(Payment, order=self.pk, amount=amount)
+    def book_transfer(self, euros="50"):
+        return add_in_the_admin(Payment, order=self.pk, received_amount=euros)
 
     def refund(self, total, key=None):
         body, headers = {"total": total}, {"Idempotency-Key": key or str(uuid4())}

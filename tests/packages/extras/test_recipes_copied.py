@@ -77,7 +77,7 @@ payee = Payee.objects.create(account="good")
 print("run", post("/runs/", {"name": "january", "payouts": [{"payee": payee.pk, "amount": 2000}]}).status_code)
 jobs.settle_payouts()
 print("payout", browser.get("/runs/january/").json()["payouts"][0]["status"])
-print("admin", browser.get("/admin/shop/payment/").status_code)
+print("admin", browser.get("/admin/shop/payment/").status_code, browser.get("/admin/shop/payment/add/").status_code)
 """
 
 ROUTER = """
@@ -202,5 +202,5 @@ def test_the_copied_payouts_pay_a_payee(tmp_path, run, bank):
     append(
         tmp_path / "project/urls.py", "from django.urls import include\nurlpatterns += [path('', include('shop.urls'))]"
     )
-    assert {"operations payouts.pay_out", "run 202", "payout paid", "admin 200"} <= visit(tmp_path, run, PAY_OUT)
+    assert {"operations payouts.pay_out", "run 202", "payout paid", "admin 200 200"} <= visit(tmp_path, run, PAY_OUT)
     assert len(bank.list_charges()) == 1

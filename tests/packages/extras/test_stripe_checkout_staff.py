@@ -44,8 +44,8 @@ def pay(shop, order):
     shop.deliver()
 
 
-def book_transfer(staff, order, **fields):
-    return staff.post(f"{PAYMENTS}add/", {"order": order.pk, "amount": order.amount, "paid_by": "ref 7", **fields})
+def book_transfer(staff, order, /, **fields):
+    return staff.post(f"{PAYMENTS}add/", {"order": order.pk, "received_amount": "20", "paid_by": "ref 7", **fields})
 
 
 def test_the_save_of_an_old_copy_does_not_let_an_order_be_paid_again(shop, order):
@@ -105,10 +105,22 @@ def test_a_transfer_ships_once_and_keeps_the_customer_from_paying(shop, staff, o
     assert (shop.stripe.posts, order.status, Shipment.objects.count()) == ([], "paid", 1)
 
 
-@pytest.mark.parametrize("fields", [{"amount": 1500}, {"amount": ""}, {"order": "unknown"}], ids=str)
+def test_a_second_tab_is_not_told_to_return_the_transfer_that_the_first_has_booked(staff, order):
+    book_transfer(staff, order)
+    assert "booked already" in book_transfer(staff, order).text
+    assert Payment.objects.get().amount == 2000
+
+
+def test_a_transfer_for_an_order_that_a_card_has_paid_is_to_be_returned(shop, staff, order):
+    pay(shop, order)
+    assert "otherwise return it" in book_transfer(staff, order).text
+
+
+@pytest.mark.parametrize(
+    "fields", [*({"received_amount": typed} for typed in ("15", "2000", "2,000", "")), {"order": "unknown"}], ids=str
+)
 def test_a_transfer_of_another_amount_or_for_no_order_is_refused(staff, order, fields):
-    form = {"order": order.pk, "amount": order.amount, **fields}
-    assert b"errorlist" in staff.post(f"{PAYMENTS}add/", form).content
+    assert "errorlist" in book_transfer(staff, order, **fields).text
     assert order.status == "open"
 
 

@@ -199,14 +199,37 @@ def test_a_transfer_is_refused_while_another_payment_has_succeeded_or_still_can(
 
 def test_a_transfer_is_refused_with_another_amount_or_while_stripe_is_down(store):
     store.pay("3ds")
-    assert [store.book_transfer(4000), store.book_transfer("much")] == [False, False]
+    assert [store.book_transfer(typed) for typed in ("40", "5000", "much")] == [False] * 3
     store.stripe.faults["cancel"] = [error(429)]
     assert (store.book_transfer(), store.show()) == (False, ("paying", "requires_action"))
 
 
+def test_the_form_with_the_error_books_a_transfer_once_stripe_answers_again(store):
+    store.pay("3ds")
+    store.stripe.faults["cancel"] = [error(429)]
+    User.objects.update(is_superuser=True)
+    url, form = reverse("admin:storefront_payment_add"), {"order": store.pk, "received_amount": "50"}
+    refusal = store.browser.post(url, {**form, "_idempotency_key": "the-key-of-this-form"}).text
+    assert "Stripe does not answer" in refusal
+    key = re.search(r'name="_idempotency_key" value="(.+?)"', refusal)[1]
+    assert store.browser.post(url, {**form, "_idempotency_key": key}).status_code == 302
+    assert (store.show(), store.intents, len(mail.outbox)) == (("paid", None), ["canceled"], 1)
+
+
+def test_a_second_tab_is_told_to_return_a_transfer_only_if_the_order_is_paid_in_another_way(store):
+    User.objects.update(is_superuser=True)
+    url, form = reverse("admin:storefront_payment_add"), {"order": store.pk, "received_amount": "50"}
+    assert store.book_transfer()
+    assert "booked already" in store.browser.post(url, form).text
+    Payment.objects.update(intent="pi_of_a_card")
+    assert "Return the transfer" in store.browser.post(url, form).text
+
+
 def test_staff_can_see_a_payment_but_neither_change_nor_delete_it(paid):
     User.objects.update(is_superuser=True)
-    assert paid.intent["id"] in paid.browser.get(reverse("admin:storefront_payment_changelist")).content.decode()
+    page = reverse("admin:storefront_payment_change", args=[Payment.objects.get().pk])
+    found = paid.browser.get(reverse("admin:storefront_payment_changelist"), {"q": paid.intent["id"]})
+    assert (page in found.text, paid.intent["id"] in paid.browser.get(page).text) == (True, True)
     for action in ("change", "delete"):
         url = reverse(f"admin:storefront_payment_{action}", args=[Payment.objects.get().pk])
         assert paid.browser.post(url, {"post": "yes"}).status_code == 403
