@@ -137,8 +137,8 @@ class PhasedClaim(Claim):
     """Set by a sweeper. It gets the time-out of each call, and returns False if the sweeper's task would end sooner."""
 
     handled_before_phase: BaseException | None = None
-    """In ``except Declined: op.phase(...)``, that exception. The outbox sends tasks of an ``except`` block even after a
-    rollback, and must not treat the tasks of this whole phase so."""
+    """In ``except Declined: op.phase(...)``, that exception. The outbox takes a task from an ``except`` block for an
+    alert, and sends it even after a rollback. A task of this phase would then be sent again by the phase's retry."""
 
     _was_left_open = False
     """Whether a failed phase left a generator paused inside ``atomic()``. A variable of the operation may refer to it,
