@@ -277,7 +277,7 @@ class PhasedClaim(Claim):
         """Run a function of the project in the open transaction of a phase."""
         with self._other_databases.watch():
             result = awaited(fn())
-        # fn may have closed the connection, and lost its writes. Do not record the phase as done.
+        # fn may have replaced the connection, and so lost its writes. Do not record the phase as done.
         self._require_intact()
         return result
 
@@ -298,7 +298,7 @@ class PhasedClaim(Claim):
                     yield
                 finally:
                     writes.stop()
-                self._require_intact()  # The project's body_codec has run since, and may have caught a failed query.
+                self._require_intact()  # The project's body_codec has run since, and may have left a block open.
                 if deferred := self.transactions.deferred:
                     deferred.store()
         finally:
@@ -310,7 +310,7 @@ class PhasedClaim(Claim):
     def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
         """Begin and end the transaction of a step.
 
-        An error before the COMMIT rolls the step back, and is raised. After a later one, as from an ``on_commit`` hook,
+        An error before the COMMIT rolls the step back, and is raised. After a later one, such as a lost reply,
         we read the record. If ``is_recorded`` finds the step, we log the error, and the operation goes on.
         """
         connection = connections[self.store.alias]
@@ -369,7 +369,7 @@ class PhasedClaim(Claim):
             self._has_lost_connection |= _was_replaced(driver, connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
-        """Return whether the step has committed despite ``error``, as when a hook of ``on_commit`` has raised it."""
+        """Return whether the step has committed despite ``error``, as when only the reply to its COMMIT was lost."""
         if self._unconfirmed is None:
             return False
         record = self.find_own_record(error)
