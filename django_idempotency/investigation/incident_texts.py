@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
 
-from django.utils.formats import number_format
 from django.utils.translation import gettext as _, ngettext, pgettext
 
 from ..conf import current
@@ -14,9 +13,7 @@ from ..monitoring import history
 from ..monitoring.incident import UnfinishedGroup
 from ..monitoring.trend import Trend
 from ..operations.discovery import load_operations
-from .display import CAUSE_LABELS, format_duration
-
-_LONGEST_ESTIMATE = timedelta(days=7)
+from .display import CAUSE_LABELS, format_duration, format_number
 
 
 def write_headlines(groups: Sequence[UnfinishedGroup]) -> list[str]:
@@ -34,18 +31,18 @@ def write_notices(alias: str, groups: Sequence[UnfinishedGroup]) -> list[str]:
     notices = []
     if failing := count_waiting([group for group in groups if group.cause is Cause.CODE_ERROR]):
         text = _("Keys that wait because of an error in your code or settings: %s. The page of each has the reason.")
-        notices.append(text % _format_number(failing))
+        notices.append(text % format_number(failing))
     soon = sum(group.given_up_soon for group in groups)
     if soon:
         text = _("Calls that will be given up and declined within five minutes, unless they get through: %s.")
-        notices.append(text % _format_number(soon))
+        notices.append(text % format_number(soon))
     if not current().COUNTS:
         return notices
     with suppress(history.CountsUnavailable):
         given_up = history.count_given_up(alias, since=timedelta(days=1))
         if given_up:
             text = _("Calls that were given up and declined in the last day (give_up_after): %s.")
-            notices.append(text % _format_number(given_up))
+            notices.append(text % format_number(given_up))
         if not load_operations() and history.last_sweep(alias) is None:  # With operations, W050 says so.
             notices.append(_("No sweep is known. Schedule the jobs sweep, prune and partitions before you go live."))
     return notices
@@ -69,21 +66,19 @@ def _write_headline(awaited: str, groups: Sequence[UnfinishedGroup]) -> str:
         "%(number)s request has been waiting for %(awaited)s for %(age)s",
         "%(number)s requests are waiting for %(awaited)s, the oldest for %(age)s",
         number,
-    ) % {"number": _format_number(number), "awaited": awaited, "age": format_duration(oldest)}
+    ) % {"number": format_number(number), "awaited": awaited, "age": format_duration(oldest)}
 
 
 def describe_trend(trend: Trend | None) -> str:
+    """Say only what has happened. The backlog may stop draining at any time, as when no sweeper runs."""
     if trend is None:
         return ""
-    if not trend.per_minute:
-        return _("The backlog neither grows nor drains.")
-    rate = _format_number(max(1, round(abs(trend.per_minute))))
-    if trend.time_left is None:
-        return _("The backlog grows by about %s a minute.") % rate
-    if trend.time_left > _LONGEST_ESTIMATE:
-        return _("The backlog hardly drains.")
-    left = format_duration(max(trend.time_left, timedelta(minutes=1)))
-    return _("The backlog drains by about %(rate)s a minute. Time left: about %(left)s.") % {"rate": rate, "left": left}
+    facts = {name: format_number(number) for name, number in vars(trend).items()}
+    if trend.waiting > trend.before:
+        return _("The backlog has grown from %(before)s to %(waiting)s in about %(minutes)s min.") % facts
+    if trend.waiting < trend.before:
+        return _("The backlog has shrunk from %(before)s to %(waiting)s in about %(minutes)s min.") % facts
+    return _("The backlog is at %(waiting)s, as it was about %(minutes)s min ago.") % facts
 
 
 def name_columns() -> list[str]:
@@ -105,9 +100,9 @@ def describe_group(group: UnfinishedGroup) -> list[str]:
         group.operation or "-",
         group.system or "-",
         str(CAUSE_LABELS[group.cause]),
-        _format_number(group.total),
-        _format_number(group.due),
-        _format_number(group.needs_review),
+        format_number(group.total),
+        format_number(group.due),
+        format_number(group.needs_review),
         format_duration(group.oldest),
         _describe_deadline(group.resend_left),
     ]
@@ -119,7 +114,3 @@ def _describe_deadline(left: timedelta | None) -> str:
     if left <= timedelta(0):
         return _("%s ago") % format_duration(-left)
     return _("in %s") % format_duration(left)
-
-
-def _format_number(number: int) -> str:
-    return number_format(number, force_grouping=True)

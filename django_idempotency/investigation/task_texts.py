@@ -1,33 +1,68 @@
 """What the admin and the commands say about a task that waits for a person."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from uuid import UUID
 
 from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
 from ..models import IdempotencyKey, StagedTask
-from .display import describe_for_list, format_exact_time
+from ..outbox.message_column import decode_message
+from ..outbox.queues.base import DEFERRED, DJANGO, DJANGO_WITH_OPTIONS, TAKEN
+from ..storage.encryption import CannotDecrypt
+from .display import describe_caller, describe_for_list, format_exact_time
 
 _CLOCKS_DIFFER = timedelta(seconds=1)
 """On SQLite, the two times come from clocks of different precision."""
 
-HOW_TO_FIND_OUT = (
-    gettext_lazy("Look for its effect first, such as the invoice or the mail for its request."),
-    gettext_lazy("If its last error has no task id, a task of Celery has the id beside its name."),
-    gettext_lazy("The workers of Celery, Huey and RQ log the task id, at the level INFO."),
-    gettext_lazy(
-        "Those of Django Q log another name instead, by default django_q.humanhash.humanize('ID'). In manage.py shell, "
-        "django_q.tasks.fetch('ID') finds a task that has ended, but by default only among the last 250 successes."
+_ADVICE_BY_QUEUE = {
+    "celery": gettext_lazy(
+        "Celery's workers log the task id, at the level INFO. If the last error has none, it stands beside the name."
     ),
-    gettext_lazy("Those of Dramatiq log a task that succeeds only if they run with --verbose."),
-    gettext_lazy(
+    "huey": gettext_lazy("Huey's workers log the task id, at the level INFO."),
+    "rq": gettext_lazy("RQ's workers log the task id, at the level INFO."),
+    "django_q": gettext_lazy(
+        "Django Q's workers log a name instead of the task id, by default django_q.humanhash.humanize('ID'). In "
+        "manage.py shell, django_q.tasks.fetch('ID') finds a task that has ended, but by default only among the last "
+        "250 successes."
+    ),
+    "dramatiq": gettext_lazy("Dramatiq's workers log a task that succeeds only if they run with --verbose."),
+    "django_tasks": gettext_lazy(
         "A backend of django.tasks makes its own id, so no log has the one that you see here. Look for the task's name "
         "from its time on. Workers log that at the level INFO, if LOGGING lets it pass, and dj-queue has it only in "
         "its table of jobs. Other requests' tasks have that name too, so a line alone does not prove that it has run."
     ),
-    gettext_lazy("If you find nothing, it may still be running, or wait in its queue or for its delay."),
-)
+}
+
+
+def advise(tasks: Iterable[StagedTask]) -> list[str]:
+    """Return how to find out whether these tasks have run, with their own queues."""
+    queues = {_find_queue(task) for task in tasks}
+    if not queues:
+        return []
+    return [
+        _("Look for its effect first, such as the invoice or the mail for its request."),
+        *(str(advice) for queue, advice in _ADVICE_BY_QUEUE.items() if queue in queues),
+        _("If you find nothing, it may still be running, or wait in its queue or for its delay."),
+    ]
+
+
+def _find_queue(task: StagedTask) -> str | None:
+    if task.kind in (DJANGO, DJANGO_WITH_OPTIONS):
+        return "django_tasks"
+    if task.kind not in (DEFERRED, TAKEN):
+        return "celery"
+    try:
+        _schemas, packed = decode_message(task)
+    except CannotDecrypt, StagedTask.DoesNotExist:  # The column is deferred, and the row may be gone.
+        return None
+    return "celery" if packed.startswith(b"{") else packed.partition(b"\n")[0].decode(errors="replace")
+
+
+def name_task(task: StagedTask) -> str:
+    """Return ``user 5: send_invoice``, with the task's id."""
+    caller = describe_caller(IdempotencyKey(scope=task.scope or ""))
+    return f"{caller}: {task}" if caller else str(task)
 
 
 def find_own_record(task: StagedTask, records: Mapping[UUID, IdempotencyKey]) -> IdempotencyKey | None:

@@ -1,5 +1,6 @@
 """The dashboard while a bank is down."""
 
+import re
 from datetime import timedelta
 
 import pytest
@@ -25,7 +26,7 @@ def outage(filled):
 def test_the_dashboard_names_the_bank_shows_the_backlog_and_leads_to_its_keys(browser):
     browser.open(PAGE)
     assert browser.one("#attention").text.startswith("508 requests are waiting for bank, the oldest for 1")
-    assert browser.one("#trend").text.startswith("The backlog drains by about")
+    assert re.fullmatch(r"The backlog has shrunk from \S+ to \S+ in about \d min\.", browser.one("#trend").text)
     operation, system, _cause, *figures = [cell.text for cell in browser.all("#groups tbody tr:first-child > *")]
     assert (operation, system, figures[:3], figures[-1]) == ("incident.pay", "bank", ["508", "499", "0"], "in 5 h")
     assert [bars.size["height"] > 20 for bars in browser.all("#backlog .bars")] == [True, True]

@@ -71,7 +71,9 @@ def test_the_form_asks_again_for_a_result_that_violates_a_constraint(keys, brows
     browser.resize(390, 900)
     browser.open(f"{LIST}{keys['mistyped'].pk}/succeeded/")
     fill_in(browser, result='{"id": "ch_taken"}', reason="Seen at the bank.")
-    assert "UniqueViolation was raised in op.finish" in submit(browser)
+    sentence, _, details = submit(browser).partition(". ")
+    assert ("was taken back" in sentence, "Violation" in sentence) == (True, False)
+    assert "UniqueViolation was raised in op.finish" in details
     browser.picture(tmp_path / "again.png", height=1000)
     assert browser.one("[name=result]").get_attribute("value") == '{"id": "ch_taken"}'
     assert keys["mistyped"].pk in ids_in_review()
@@ -113,8 +115,8 @@ def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_r
     assert "was not saved" in browser.one(".messagelist .error").text
     assert not browser.all(".messagelist .success")
     assert stored_response(now(key)).body == b'{"amount":4201}'
-    assert "has not finished its own rows" in browser.one(".attention").text
-    assert browser.all(".attention a[href$='#correct-your-own-rows']")
+    assert "has left its work unfinished" in browser.one(".attention").text
+    assert browser.all(".attention a[href$='#correct-what-the-operation-has-saved']")
 
 
 def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, browser, tmp_path):

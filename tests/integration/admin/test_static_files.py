@@ -49,7 +49,7 @@ def test_each_link_leads_to_a_storage_with_its_own_address(admin_client, setting
     assert find_links(read_page(admin_client, held_payment(), "release")) == [
         f"{CDN}django_idempotency/admin_defaults.css",
         f"{CDN}django_idempotency/admin.css",
-        f"{CDN}django_idempotency/runbook.html#correct-your-own-rows",
+        f"{CDN}django_idempotency/runbook.html#correct-what-the-operation-has-saved",
     ]
 
 
@@ -62,7 +62,7 @@ def test_the_link_to_the_runbook_leads_to_the_file_that_a_manifest_names(admin_c
 
 def test_a_decision_opens_although_the_manifest_lacks_the_files_of_the_package(admin_client, not_collected):
     links = find_links(read_page(admin_client, held_payment(), "release"))
-    assert links[-1] == "/static/django_idempotency/runbook.html#correct-your-own-rows"
+    assert links[-1] == "/static/django_idempotency/runbook.html#correct-what-the-operation-has-saved"
 
 
 def test_a_protected_form_opens_although_the_manifest_lacks_its_script(admin_user, rf, not_collected):

@@ -135,12 +135,17 @@ def test_a_sweep_records_how_many_keys_wait(db):
 
 @pytest.mark.parametrize(
     ("before", "expected"),
-    [((1, 5), "grows by"), ((10, 10), "neither grows"), ((90, 50), "Time left: about 60 s")],
+    [
+        ((1, 5), "has grown from 1 to 10 in"),
+        ((10, 10), "is at 10, as it was"),
+        ((90, 50), "has shrunk from 90 to 10 in"),
+    ],
 )
 def test_status_says_whether_the_backlog_grows(db, before, expected):
     leave_waiting(10)
     record_backlog(*before)
     assert expected in read_status()
+    assert "left" not in read_status()
 
 
 def test_status_says_nothing_of_a_trend_that_is_not_known(db):
@@ -151,13 +156,12 @@ def test_status_says_nothing_of_a_trend_that_is_not_known(db):
 @pytest.mark.parametrize(
     ("readings", "expected"),
     [
-        ({96: 100, 97: 700, 98: 700, 99: 600}, Trend(-100, timedelta(minutes=5))),
-        ({97: 900, 98: 300, 99: 400}, Trend(100, None)),
-        ({98: 900, 99: 500}, Trend(0, None)),
+        ({94: 100, 96: 700, 98: 700, 99: 600}, Trend(700, 500, minutes=4)),
+        ({99: 0, 100: 600}, Trend(0, 500, minutes=1)),
         ({50: 900, 100: 600, 200: 1}, None),
     ],
 )
-def test_the_trend_begins_where_the_backlog_last_turned(readings, expected):
+def test_the_trend_begins_with_the_oldest_reading_of_five_minutes(readings, expected):
     assert find_trend(readings, 500, now=100.5 * 60) == expected
 
 

@@ -24,6 +24,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.outbox import given_up_tasks, stage, staged_tasks
+from django_idempotency.outbox.message_column import encode_deferred_message
 from django_idempotency.outbox.queues.base import TAKEN
 from django_idempotency.outbox.sending_staged import send_due
 from django_idempotency.recovery import task_decisions
@@ -306,7 +307,7 @@ def test_a_staged_task_has_the_scope_of_its_request_in_any_script(celery_shop):
 def test_the_shell_lists_tasks_and_finishes_those_that_it_names(celery_shop, operator, caplog):
     lost, done, other = (give_up(celery_shop, text) for text in ("lost", "done", "other"))
     listed, _ = command("resume", "--task", "--dry-run")
-    for text in ("3 tasks given up", lost.last_error, str(lost.record_id), "Django Q", "--done"):
+    for text in ("3 tasks given up", lost.last_error, str(lost.record_id), "Celery", "--done"):
         assert text in listed
     (database,) = json.loads(resume("--task", done.pk, "--done", "--dry-run", "--json")[0])["databases"]
     assert [each["id"] for each in database["tasks"]] == [str(done.pk)]
@@ -334,6 +335,35 @@ def test_wrong_options_for_a_task_change_nothing_and_name_the_way_out(task, subt
             assert advice in str(command("resume", *map(str, arguments))[1])
     command("resume", "--reason", "Only keys are meant.")
     assert gauges(connection).given_up_tasks == 1
+
+
+def test_a_decision_about_a_task_names_its_customer(task, operator):
+    customer = User.objects.create_user("carla")
+    StagedTask.objects.update(scope=f"auth.user:{customer.pk} shop.views.pay:POST")
+    assert "carla" not in operator.get(f"{LIST}{task.pk}/done/").text
+    User.objects.get(username="operator").user_permissions.add(Permission.objects.get(codename="view_user"))
+    assert "carla" in operator.get(f"{LIST}{task.pk}/done/").text
+    decide(operator, task, "done")
+    assert f"user {customer.pk}: {task}" in operator.get(LIST).text
+
+
+@pytest.mark.parametrize(
+    ("packed", "named"),
+    [
+        (b"{}", "Celery"),
+        (b"huey\n", "Huey"),
+        (b"rq\n", "RQ"),
+        (b"django_q\n", "Django Q"),
+        (b"dramatiq\n", "Dramatiq"),
+        (b"django_tasks\n", "django.tasks"),
+    ],
+)
+def test_the_advice_for_a_task_is_that_of_its_own_queue(task, operator, packed, named):
+    StagedTask.objects.update(message=encode_deferred_message(packed, task.pk))
+    queues = ("Celery", "Huey", "RQ", "Django Q", "Dramatiq", "django.tasks")
+    pages = [" ".join(operator.get(url).context["how_to_find_out"]) for url in (LIST, f"{LIST}{task.pk}/send/")]
+    for shown in (*pages, command("resume", "--task", "--dry-run")[0]):
+        assert [queue for queue in queues if queue in shown] == [named]
 
 
 def test_the_name_of_a_task_stays_text_however_long(task, operator):
