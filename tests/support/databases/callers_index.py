@@ -10,9 +10,13 @@ from example_project.demo.postgres import chosen_version, find_binaries
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "how-to" / "support.md"
 
 
+def read_statements():
+    (statements,) = re.findall(r"```sql\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+    return statements
+
+
 def start_building(settings):
     """Return a running ``psql``. ``settings`` is the ``settings_dict`` of a connection."""
-    (statements,) = re.findall(r"```sql\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
     names = {"PGHOST": "HOST", "PGPORT": "PORT", "PGUSER": "USER", "PGPASSWORD": "PASSWORD", "PGDATABASE": "NAME"}
     environment = os.environ | {variable: str(settings[name]) for variable, name in names.items() if settings[name]}
     environment["PGOPTIONS"] = settings["OPTIONS"].get("options", "")
@@ -20,7 +24,7 @@ def start_building(settings):
         [find_binaries(chosen_version()) / "psql", "--no-psqlrc", "-f", "-"],
         stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, env=environment, text=True,
     )  # fmt: skip
-    psql.stdin.write(statements)
+    psql.stdin.write(read_statements())
     psql.stdin.flush()
     return psql
 
