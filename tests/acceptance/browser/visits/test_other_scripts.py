@@ -226,6 +226,46 @@ def test_she_orders_after_validations_and_errors_at_the_address_of_the_form(pers
     person.has_saved("t")
 
 
+@with_htmx
+def test_a_link_to_the_top_that_opens_a_dialog_is_not_back(person, shop):
+    attributes = f'hx-post="{shop.add_form("", save)}" hx-swap="delete"'
+    dialog = shop.add(lambda request: render(request, form(FILLED + BUTTON, attributes)))
+    link = f"""<a href="#" onclick="htmx.ajax('GET', '{dialog}', '#dialog')">Open</a><div id="dialog"></div>"""
+    person.open(shop.add_page(link))
+    for _ in range(2):
+        person.follow("a", to="#go")
+        person.send()
+    person.has_saved("tea", "tea")
+
+
+def test_a_second_click_on_a_disabled_button_does_not_hide_the_next_equal_entry(person, shop):
+    script = """<script>f.onsubmit = async (event) => {
+        event.preventDefault();
+        go.disabled = true;
+        await fetch("", { method: "POST", body: new FormData(f) });
+        f.reset();
+        go.disabled = false;
+    }</script>"""
+    person.open(shop.add_form(form() + script, save))
+    person.fill("tea")
+    with person.without_answer():
+        person.send()
+        person.click("#go")
+    person.order("tea")
+    person.has_saved("tea", "tea")
+
+
+@pytest.mark.parametrize("library", ["fetch"])
+def test_an_editor_may_fill_its_field_at_the_click(person, shop):
+    editor = '<p id="editor" contenteditable>Text</p><textarea name="name" hidden></textarea>'
+    button = '<button id="go" onclick="f.name.value = editor.innerText">Save</button>'
+    person.open(shop.add_staying_form(HIDDEN + editor + button))
+    for text in ("tea", "milk"):
+        person.fill(text, "#editor")
+        person.send()
+    person.has_saved("tea", "milk")
+
+
 # --- Never in the way ---
 
 
