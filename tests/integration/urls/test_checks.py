@@ -132,9 +132,10 @@ def test_checks_must_be_a_list_of_decorators(checks):
         protect_forms(order, checks)
 
 
-def test_a_view_of_the_rest_framework_is_refused_because_its_header_would_be_ignored():
-    with pytest.raises(ImproperlyConfigured, match=r"Api: .*header(?s:.*)protect\(\) of their own"):
-        protect_forms(Api.as_view(), [])
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_view_of_the_rest_framework_is_refused_because_its_header_would_be_ignored(strict):
+    with pytest.raises(ImproperlyConfigured, match=r"Api .*header.*protect\(\) of their own"):
+        protect([path("", Api.as_view())], mode="atomic", key=from_form, strict=strict)
 
 
 def test_a_view_of_the_rest_framework_that_asks_for_forms_gets_them(serve, click):

@@ -59,6 +59,14 @@ def test_a_traced_method_acts_once_and_keeps_its_span(serve, send, traced, colle
     assert "by-hand" in find_views(spans)
 
 
+@pytest.mark.parametrize("view", [order, Page.as_view()], ids=["function", "View"])
+def test_a_named_check_stays_outside_under_a_tracer(serve, send, traced, view):
+    serve(protect([path("", traced(staff_only(view)))], mode="atomic", checks=[staff_only]))
+    assert_replayed(send(), send())
+    User.objects.update(is_staff=False)
+    assert send().status_code == 403
+
+
 def test_a_span_between_idempotent_and_api_view_is_kept(serve, send, traced, collect_spans):
     serve([path("", idempotent(traced(api_order)))])
     with collect_spans() as spans:
