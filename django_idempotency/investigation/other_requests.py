@@ -97,8 +97,11 @@ def list_marks(record: IdempotencyKey, other: IdempotencyKey) -> list[str]:
         marks.append(_("the same content under another key"))
     if has_no_answer(other):
         marks.append(_("no answer"))
-    if other.claimed_at > record.claimed_at and was_refused(record) and not was_refused(other):
-        marks.append(_("a later request that was not refused"))
+    if was_refused(record) and not was_refused(other):
+        if other.claimed_at > record.claimed_at:
+            marks.append(_("a later request that was not refused"))
+        elif other.scope == record.scope:  # A bank may decline a payment because the same one has just gone through.
+            marks.append(_("an earlier request of this kind that was not refused"))
     return marks
 
 
@@ -144,7 +147,7 @@ def _select_candidates(record: IdempotencyKey, records: Keys) -> Keys:
         When(response_status__range=(REFUSALS[0], REFUSALS[-1]), then=4),
         When(equal, then=0),
         When(no_answer, then=1),
-        When(claimed_at__gt=received, then=2 if was_refused(record) else 3),
+        When(Q(claimed_at__gt=received) | Q(scope=record.scope), then=2 if was_refused(record) else 3),
         default=3,
     )
     gap = Greatest(span(F("claimed_at"), received), span(received, F("claimed_at")))

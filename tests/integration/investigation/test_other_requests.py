@@ -113,9 +113,10 @@ def test_the_list_has_close_requests_of_any_endpoint_and_distant_ones_that_are_e
         assert {*shown["same_request"], *shown["close_in_time"]} == {str(other.pk) for other in expected}
 
 
-def test_a_shared_scope_stays_at_its_endpoint(support, alice):
-    key, other = (answered(alice, key=each, scope=f"everyone {VIEW}") for each in "ab")
-    answered(alice, key="c", scope=f"everyone {REFUND}")
+@pytest.mark.parametrize("name", ["everybody", "everyone"])
+def test_a_shared_scope_stays_at_its_endpoint(support, alice, name):
+    key, other = (answered(alice, key=each, scope=f"{name} {VIEW}") for each in "ab")
+    answered(alice, key="c", scope=f"{name} {REFUND}")
     page = support.get(page_of(key))
     assert (list(read_marks(page)), "of any customer" in text(page)) == ([page_of(other)], True)
 
@@ -141,7 +142,7 @@ def test_of_many_requests_the_equal_one_and_the_nearest_are_listed_and_all_are_c
 )
 def test_a_refusal_marks_a_later_request_that_was_not_refused_even_behind_many_that_were(support, alice, refusal):
     key = answered(alice, **refusal)
-    answered(alice, key="earlier", claimed_at=after(key, seconds=-1))
+    answered(alice, key="earlier", endpoint=REFUND, claimed_at=after(key, seconds=-1))
     for n in range(1, 13):
         answered(alice, key=f"k{n}", claimed_at=after(key, seconds=n), **refusal)
     assert support.get(page_of(key)).context["marked"] == []
@@ -149,6 +150,19 @@ def test_a_refusal_marks_a_later_request_that_was_not_refused_even_behind_many_t
     page = support.get(page_of(key))
     assert [(row["url"], row["marks"]) for row in page.context["marked"]] == [(page_of(paid), [LATER])]
     assert (page.context["verdict"].tone, "don't try again yet" in text(page)) == ("open", True)
+
+
+def test_a_customer_who_has_just_paid_is_not_told_to_pay_again_after_the_decline_of_a_repeat(support, alice):
+    key = answered(alice, status=402)
+    paid = answered(alice, key="paid", claimed_at=after(key, seconds=-5))
+    page = support.get(page_of(key))
+    assert [row["url"] for row in page.context["marked"]] == [page_of(paid)]
+    assert (page.context["verdict"].tone, "don't try again yet" in text(page)) == ("open", True)
+
+
+def test_a_form_whose_call_was_declined_may_have_succeeded_without_it(support, alice):
+    verdict = support.get(page_of(answered(alice, **DECLINED_FORM))).context["verdict"]
+    assert (verdict.tone, "declined" in verdict.title, "start" in str(verdict.tell)) == ("open", True, False)
 
 
 def test_a_request_that_a_subclass_hides_is_not_described_but_keeps_the_page_from_being_green(
