@@ -24,7 +24,7 @@ from .counted_server import counted_server
 USUAL = ("writes", "cold", "login", "blocks", "reads", "order", "get", "replay", "replay-decorator", "protect")
 TOTAL = "Python and PostgreSQL"
 
-REQUESTS = 5
+REQUESTS = 3
 
 SERVER_WARM_UP_REQUESTS = 6
 """PostgreSQL plans a statement of a function five times before it keeps a plan."""

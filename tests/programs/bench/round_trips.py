@@ -44,7 +44,6 @@ def _count(contender, names):
     with Proxy() as proxy, contender.started(names, DATABASE_URL=proxy.url) as worker:
         for name in names:
             worker.call(served.send, name, 10)
-            # The median leaves out a request during which a background thread writes.
             counts[name] = median(proxy.count(partial(worker.call, served.send, name)) for _ in range(5))
     return counts
 

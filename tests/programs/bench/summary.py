@@ -1,6 +1,6 @@
 """What a key costs, in one table: the chief rows of ``latency``, ``round_trips``, ``instructions`` and ``start``.
 
-python -m tests.programs.bench.summary --against 5.0.0    # about ten minutes, of which the last three must be quiet
+python -m tests.programs.bench.summary --against 5.0.0    # about ten minutes; the first section needs a quiet machine
 """
 
 import argparse
@@ -17,26 +17,41 @@ INSTRUCTIONS = ["writes", "cold", "order", "get", "replay", "replay-decorator"]
 STARTS = ["setup", "check"]
 
 
+HEADINGS = {
+    "latency": "milliseconds",
+    "round_trips": "round trips to PostgreSQL",
+    "instructions": "thousand instructions",
+    "start": "million instructions at a start",
+}
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.summary", description=__doc__)
     processes.add_arguments(parser)
+    parser.add_argument("--sections", nargs="+", choices=HEADINGS, default=[*HEADINGS], help="default: all")
     parser.add_argument("--rounds", type=int, default=20, help="rounds in which each contender has one timed turn")
     run(parser, _report)
 
 
 def _report(options):
-    with processes.prepared(options) as contenders:
-        counts = instructions.measure(contenders, INSTRUCTIONS)[instructions.TOTAL]
-        sections = {
-            "round trips to PostgreSQL": [*format_lines(contenders, round_trips.measure(contenders, ROUND_TRIPS))],
-            "thousand instructions, with PostgreSQL's": [*format_lines(contenders, counts)],
-            "million instructions at a start": start.measure_lines(contenders, STARTS),
-        }
-        sections = {"milliseconds": latency.measure_lines(contenders, TIMED, options.rounds), **sections}
+    if options.write and set(options.sections) != set(HEADINGS):
+        raise SystemExit("The manual shows all sections. Leave out --sections or --write.")
     lines = []
-    for unit, section in sections.items():
-        lines += [[f"**{unit}**", *[""] * (len(contenders) + 1)], *section]
+    with processes.prepared(options) as contenders:
+        for section in options.sections:
+            lines.append([f"**{HEADINGS[section]}**", *[""] * (len(contenders) + 1)])
+            lines += _measure(section, contenders, options.rounds)
     yield from format_table("", contenders, lines)
+
+
+def _measure(section, contenders, rounds):
+    if section == "latency":
+        return latency.measure_lines(contenders, TIMED, rounds)
+    if section == "round_trips":
+        return format_lines(contenders, round_trips.measure(contenders, ROUND_TRIPS))
+    if section == "instructions":
+        return format_lines(contenders, instructions.measure(contenders, INSTRUCTIONS)[instructions.TOTAL])
+    return start.measure_lines(contenders, STARTS)
 
 
 if __name__ == "__main__":

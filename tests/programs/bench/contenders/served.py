@@ -52,7 +52,7 @@ def count_instructions(names, folder, requests):
             send(name, WARM_UP_REQUESTS)
         else:
             _prepare_protect()()
-    counts = {}  # The least count is one that has not met the garbage collector or the package's counting thread.
+    counts = {}  # The least count is one that has not met the garbage collector.
     for name in names:
         if ROWS[name].view:
             send(name, 2)  # The row before may have had another kind of connection.

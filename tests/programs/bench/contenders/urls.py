@@ -24,6 +24,12 @@ def build_view(name, row):
     return peer_views.PROTECTORS[settings.PACKAGE](view)
 
 
+if settings.PACKAGE == OURS:
+    from django_idempotency.monitoring import counting
+
+    # A thread writes the counts of outcomes every ten seconds. Under callgrind, that can be once for each request.
+    counting.SECONDS_BETWEEN_WRITES = 3600
+
 # Each process has the views of all rows. Otherwise this package would take those of the last process for renamed ones.
 urlpatterns = []
 for _name, _row in ROWS.items():
