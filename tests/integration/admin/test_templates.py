@@ -31,7 +31,7 @@ PUBLIC = {
     "idempotencykey/databases.html": set(),
     "idempotencykey/events.html": set(),
     "idempotencykey/finder.html": set(),
-    "idempotencykey/repeat.html": set(),
+    "idempotencykey/objects.html": set(),
     "idempotencykey/request_line.html": set(),
     "idempotencykey/styles.html": set(),
     "idempotencykey/task.html": set(),
