@@ -11,7 +11,7 @@ PAGE = Path(__file__).resolve().parents[3] / "docs" / "how-to" / "support.md"
 
 
 def read_statements():
-    (statements,) = re.findall(r"```sql\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+    (statements,) = re.findall(r"```psql\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
     return statements
 
 
