@@ -14,7 +14,7 @@ KINDS = [
 
 
 class Migration(migrations.Migration):
-    dependencies = [("payments", "0012_name_payments")]
+    dependencies = [("payments", "0001_squashed_0012")]
 
     operations = [
         migrations.AddField(

@@ -2,7 +2,7 @@ from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
-    dependencies = [("storefront", "0008_name_payments")]
+    dependencies = [("storefront", "0001_squashed_0008")]
 
     operations = [
         migrations.AddField(
