@@ -1,15 +1,12 @@
 """Read a webhook delivery. Its key alone identifies the event, so the payload is not compared."""
 
-from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 
 from django.http import HttpRequest, HttpResponse
 
 from ..claims.claim_or_replay import database_for
 from ..claims.keyed_request import KeyedRequest
 from ..core.errors import ResponseNotStored
-from ..core.fingerprint import Content
 from ..core.keys_and_ids import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.scope import build_scope, endpoint_of
@@ -24,9 +21,8 @@ lazy from ..formats.deliveries import contents_of_recipes, is_same_delivery
 
 def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:
     """Return the request without its payload, in the scope that has its record."""
-    keyed = replace(
-        keyed, content=keyed.content.without_payload(), equivalents=partial(_list_former_contents, keyed.content)
-    )
+    whole = keyed.content
+    keyed = replace(keyed, content=whole.without_payload(), equivalents=lambda: contents_of_recipes(whole))
     if not (isinstance(policy.scope, WebhookScope) and policy.scope.hook):
         return keyed
     # A hook is one of several webhooks that a project has at one provider. Each has a scope of its own, but records up
@@ -48,7 +44,3 @@ def replay_delivery(recorded: RecordedResponse, policy: ResolvedPolicy, request:
         return replay(recorded, policy, request)
     except ResponseNotStored:
         return replay(RecordedResponse(recorded.status, (), b""), replace(policy, body_codec=None), request)
-
-
-def _list_former_contents(whole: Content) -> Iterator[Content]:
-    return contents_of_recipes(whole)
