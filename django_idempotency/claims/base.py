@@ -185,7 +185,7 @@ class Claim:
         self.precautions = Precautions(self.connection, transactions, row.scope)
         self.handled_by_caller = sys.exc_info()[1]
 
-    # Each mode defines these.
+    # The modes differ in these.
 
     def try_claim(self) -> ClaimAnswer:
         raise NotImplementedError
@@ -226,8 +226,17 @@ class Claim:
         """Repair a broken transaction, because rendering may query the database. AT_MOST_ONCE mode commits instead."""
 
     def roll_back_and_release(self) -> bool:
-        """Release the key, and roll back if the mode can. Return ``False`` if this claim does not own it any more."""
-        raise NotImplementedError
+        """Roll back, and delete the claim. Return ``False`` if it has another owner, or the database is down."""
+        self.stop_renewal()
+        self.transactions.roll_back()
+        store, row = self.store, self.row
+        try:
+            return repeat_if_broken(connections[store.alias], lambda: store.release(row.id, row.owner_token))
+        except DatabaseFailure:
+            self.end_lease_later()  # first, because a log handler may need the database too
+            lease = spell_duration(row.lease)
+            logger.exception("%s could not be released; its lease expires within %s.", row.id, lease)
+            return False
 
     def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
         """Return whether a record with another owner, found after ``error`` at the COMMIT, means a take-over."""

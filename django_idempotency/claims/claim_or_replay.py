@@ -270,9 +270,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
 
 def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> bool:
     """Return whether the record is a refusal that this request may replace, since it repeats no refused request."""
-    if not corrections.may_correct(record, attempt) or attempt.policy.mode is IdempotencyMode.PHASED:
-        return False
-    if _is_locked(record):
+    if not corrections.may_correct(record, attempt) or _is_locked(record):
         return False
     refused = corrections.list_repeatable(record, attempt)
     return not any(_may_be_same_request(each, attempt, request) for each in refused)
@@ -505,7 +503,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     response = record.response
     if PACKED_BY in dict(response.headers):
         response = unpack_by_operation(response, attempt.policy)
-    return Replay(response, record.mode is IdempotencyMode.PHASED)
+    return Replay(response, record.mode is IdempotencyMode.PHASED and not corrections.is_provisional(record))
 
 
 def _is_locked(record: Record) -> bool:

@@ -8,7 +8,7 @@ A view may count a wrong code, and then answer 400. A rollback would undo the co
 would let the retry count again. So a refusal after a write is recorded with that write.
 
 An exception that nobody turns into a response goes to ``Claim.abandon`` instead. PHASED mode needs no table either,
-because the operation has sealed or held the key before the view has its response.
+because the operation seals or holds the key. Before its first step, only a ``REPLACED`` key is sealed, provisionally.
 """
 
 from collections.abc import Callable

@@ -21,9 +21,10 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..awaiting import awaited
+from ..claims import corrections
 from ..claims.base import Claim, is_rolled_back
-from ..claims.endings import HandlerResult
-from ..claims.leased import commit_before_claim, release_committed
+from ..claims.endings import HandlerResult, SpecialKey
+from ..claims.leased import commit_before_claim
 from ..core.causes import Reason
 from ..core.contexts import contextmanager
 from ..core.errors import (
@@ -35,6 +36,7 @@ from ..core.errors import (
     OutcomeUnknown,
     fails_whole_request,
     with_causes,
+    without_arguments,
 )
 from ..core.outcome_rules import Decision, declared_status
 from ..core.policy import MOST_CUT_OFF_RUNS
@@ -157,9 +159,6 @@ class PhasedClaim(Claim):
         commit_before_claim(self)
         return self.store.claim_committed(self.row)
 
-    def roll_back_and_release(self) -> bool:
-        return release_committed(self)
-
     def close_generators(self, error: BaseException | None) -> None:
         is_open = self._was_left_open and not self.transactions.blocks
         close_generators(error, self.handled_by_caller, lambda: is_open or self.is_anything_open())
@@ -211,6 +210,8 @@ class PhasedClaim(Claim):
         return self.progress.steps_to_last_phase if self.progress else 0
 
     def begin(self) -> None:
+        if self.corrected is not None:  # A correction must leave its second id, since calls derive keys from the id.
+            corrections.take_place_at_once(self, self.corrected)
         self._driver = connections[self.store.alias].connection
         self.start_renewal()
 
@@ -531,6 +532,10 @@ class PhasedClaim(Claim):
         :raises OutcomeUnknown: the operation has begun, and has not finished.
         :raises ImproperlyConfigured: the view returned a success without an operation.
         """
+        is_page = result.special_key is SpecialKey.REPLACED and not (self.progress or self.sealed or self._unconfirmed)
+        if is_page and not self.policy.outcomes.rule_on(result.status, None, result.judged_as).forces_release:
+            self._seal_provisionally(result)
+            return None
         # If the operation has sealed its response, this does nothing.
         self._end_unsealed(result.exception)
         if self.sealed is None:
@@ -552,6 +557,16 @@ class PhasedClaim(Claim):
                 "choose another mode or remove its protection."
             )
         return self.sealed
+
+    def _seal_provisionally(self, result: HandlerResult) -> None:
+        """Record a form's page of errors, so that a resubmission after Back brings the same new key, not a third."""
+        try:
+            response = corrections.note_provisional(result.record(), self)
+            self.seal(response, durable=not self.connection.in_atomic_block)
+        except BaseException as error:
+            self._end_unsealed(without_arguments(error))
+            raise
+        self.log_sealed(response)
 
     def _end_unsealed(self, error: BaseException | None) -> None:
         """Release the key if no operation has begun, and hold it if the outcome of the operation is unknown.

@@ -99,8 +99,8 @@ class Shop(NamedTuple):
 
     @property
     def replays_errors(self):
-        """The manual says that errors without a write release the key in a fragment, and in PHASED mode."""
-        return self.mode is IdempotencyMode.AT_MOST_ONCE or not (self.page_stays or self.mode is IdempotencyMode.PHASED)
+        """The manual says that errors without a write release the key in a fragment."""
+        return self.mode is IdempotencyMode.AT_MOST_ONCE or not self.page_stays
 
     @property
     def errors_spend_key(self):
@@ -288,8 +288,7 @@ class Visit:
 
     def load_again(self):
         page = self.page
-        # The manual says that a resubmission brings a new key in PHASED mode, where a constraint must stop it.
-        if page.submission and self.shop.resubmits and self.shop.replays_errors:
+        if page.submission and self.shop.resubmits:
             response = self.post(page.submission)
             self.expect([response], read_key)
             page.key = read_key(response)
