@@ -1,7 +1,7 @@
 """Counts the instructions that a key adds in Python and in PostgreSQL, which gives the same figures on a busy machine.
 
 python -m tests.programs.bench.instructions                                       # the usual rows, beside the peers
-python -m tests.programs.bench.instructions --against 5.0.0 main                  # also beside releases or commits
+python -m tests.programs.bench.instructions --against 5.1.0 main                  # also beside releases or commits
 python -m tests.programs.bench.instructions --rows replay --peers drf-idempotency # only some of them
 python -m tests.programs.bench.instructions --rows blocks reads --peers           # without a peer
 

@@ -1,6 +1,6 @@
 """Times what a key adds to a request, also with the database 1 ms away. The contenders take turns in random order.
 
-python -m tests.programs.bench.latency --against 5.0.0
+python -m tests.programs.bench.latency --against 5.1.0
 python -m tests.programs.bench.latency --rows prices-opentelemetry prices-pghistory --peers drf-idempotency
 """
 

@@ -1,6 +1,6 @@
 """Counts the round trips to PostgreSQL that a key adds, also under tools that watch or change each statement.
 
-python -m tests.programs.bench.round_trips --against 5.0.0
+python -m tests.programs.bench.round_trips --against 5.1.0
 """
 
 import argparse

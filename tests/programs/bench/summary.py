@@ -1,6 +1,6 @@
 """What a key costs, in one table: the chief rows of ``latency``, ``round_trips``, ``instructions`` and ``start``.
 
-python -m tests.programs.bench.summary --against 5.0.0    # about 15 minutes; the first section needs a quiet machine
+python -m tests.programs.bench.summary --against 5.1.0    # about 15 minutes; the first section needs a quiet machine
 """
 
 import argparse
