@@ -19,7 +19,6 @@ from uuid import UUID
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure, IntegrityError, connections
-from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import Http404
 from django.http.multipartparser import MultiPartParserError
 from msgspec import Struct
@@ -278,11 +277,6 @@ class Claim:
             renewal.end_later(self.store.alias, self.row.id, self.row.owner_token)
 
     # All modes share these.
-
-    def move_to(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions) -> None:
-        """Go on with the request's own connection, after AT_MOST_ONCE mode has claimed the key on a second one."""
-        self.connection, self.transactions = connection, transactions
-        self.precautions = Precautions(connection, transactions, self.row.scope)
 
     def close_generators(self, error: BaseException | None) -> None:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""

@@ -10,11 +10,9 @@ replace a recorded refusal, such as a 400: see ``corrections``.
 
 import logging
 from collections.abc import Iterator
-from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from time import monotonic, sleep
-from typing import NamedTuple
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
@@ -49,7 +47,6 @@ from ..storage.encryption import CannotDecrypt
 from ..storage.retention import coverage
 from ..storage.standbys import primaries, require_replicated
 from ..transactions.broken_connections import drop_after, drop_if_read_only, drop_lost_connections
-from ..transactions.connecting import replaced_connection
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_blocking, is_used
@@ -57,14 +54,14 @@ from . import corrections
 from .atomic import AtomicClaim
 from .base import Claim, Reporter, find_current_claim
 from .comparing import check_same_request, make_fingerprint
-from .keyed_request import KeyedRequest
+from .keyed_request import KeyedRequest, Replay
 lazy from ..operations.packing import unpack_by_operation
 lazy from ..operations.phased import PhasedClaim
 lazy from ..storage.dialects import Now
 lazy from ..storage.interrupted import delete_if_expired
 lazy from ..storage.schema import explain_schema, is_missing
-lazy from ..transactions.second_connection import NoSecondConnection, second_connection, suspended_connection
-lazy from .at_most_once import AtMostOnceClaim
+lazy from ..transactions.second_connection import NoSecondConnection, suspended_connection
+lazy from .at_most_once import AtMostOnceClaim, claim_outside_request
 lazy from .leased import LeasedClaim
 
 logger = logging.getLogger("django_idempotency")
@@ -75,11 +72,6 @@ _POLL_INTERVAL = 0.1
 MOST_MISMATCHES = 10
 """After so many 422s, a sealed record is locked. Otherwise a caller could guess a PIN in the first request, unseen by
 the view: a wrong guess gets 422, and the right one gets the replay."""
-
-
-class Replay(NamedTuple):
-    response: RecordedResponse
-    is_of_operation: bool = False
 
 
 def claim_key(
@@ -93,27 +85,14 @@ def claim_key(
     alias = database_for(policy, request.scope)
     if policy.mode is not IdempotencyMode.AT_MOST_ONCE or not transactions.must_stay_open(alias):
         return _claim_key_on(alias, request, policy, transactions, wait)
-    claim: Replay | Claim | None = None
-    second = replaced_connection(alias, partial(second_connection, max_wait=policy.max_wait.total_seconds()))
+    claim_in = partial(_claim_key_on, alias, request, policy, wait=wait)
     try:
-        with second if transactions.is_request_atomic(alias) else nullcontext():
-            claim = _claim_key_on(alias, request, policy, RequestTransactions(), wait)
+        return claim_outside_request(claim_in, alias, policy, transactions)
     except NoSecondConnection as refusal:
-        transactions.undo_request()  # Roll back at once, because other requests wait for this request's connection.
-        if isinstance(claim, Claim):  # The key is claimed, but the transaction that the view needs is lost.
-            claim.move_to(connections[alias], claim.transactions)
-            claim.withdraw(refusal)
         refusal.record_id = record_id(request.scope, request.key)
         _log_refusal(refusal.record_id, refusal)
         _make_reporter(alias, request, policy, refusal.record_id).report_arrival(outcome_of(refusal))
         raise
-    if isinstance(claim, Claim):
-        claim.move_to(connections[alias], transactions)
-        transactions.open()
-    elif claim.response.status >= 400:
-        # Code before the view may have taken a credit. The refusal rolled that back, and so must its replay.
-        transactions.undo_request()
-    return claim
 
 
 def _claim_key_on(
