@@ -216,6 +216,7 @@ class PhasedClaim(Claim):
         self.start_renewal()
 
     def begin_operation(self, definition: Definition) -> None:
+        """Call this before the first step of each run, also of one that resumes the operation."""
         self._has_run = True
         self._stale_after = definition.stale_after.total_seconds()
         self._is_durable = not db.within_test_case(connections[self.store.alias])
