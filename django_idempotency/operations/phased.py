@@ -48,7 +48,7 @@ from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..internals.generators import close_generators
 from ..storage import backlog
-from ..storage.contents import ProgressColumns, write_progress
+from ..storage.contents import ProgressColumns
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.broken_connections import repeat_if_broken
@@ -75,6 +75,7 @@ from .hold_reasons import (
 from .late_writes import LateWrites
 from .open_calls import wait_before_retry, wait_for_sweeper
 from .other_databases import OtherDatabases
+from .progress_writer import ProgressWriter
 
 logger = logging.getLogger("django_idempotency")
 
@@ -104,12 +105,6 @@ class PhasedClaim(Claim):
     block: Block
     """The transaction of the latest phase."""
 
-    progress: Progress | None = None
-    """The committed steps of the operation. None before its first phase or call."""
-
-    _stored: ProgressColumns | None = None
-    """The steps as this attempt has last stored them, if the next write may append to them. See ``_note_committed``."""
-
     doubt: LoggableError | None = None
     """Why the last call has no answer, such as a time-out or a 429."""
 
@@ -125,9 +120,6 @@ class PhasedClaim(Claim):
 
     _has_lost_connection = False
     """Whether Django has closed or replaced the connection during a step. See ``require_same_connection``."""
-
-    _stale_after = 0.0
-    """The seconds from the end of the lease until a sweeper may take over."""
 
     _is_durable = True
     """False inside a ``TestCase``, where the transaction of a phase is only a savepoint."""
@@ -154,6 +146,12 @@ class PhasedClaim(Claim):
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
         self._other_databases = OtherDatabases(self.store.alias)
+        self._writer = ProgressWriter(self.store)
+
+    @property
+    def progress(self) -> Progress | None:
+        """The committed steps of the operation. None before its first phase or call."""
+        return self._writer.progress
 
     def try_claim(self) -> ClaimAnswer:
         commit_before_claim(self)
@@ -197,20 +195,25 @@ class PhasedClaim(Claim):
         if now is None or now.owner_token != self.row.owner_token:
             # Another retry has taken over from us, or we have read from a replica that lacks the last steps.
             return False
-        self.taken_over, self.progress = now, now.progress
+        self.resume(now)
         # An old release may have begun the operation. Its fingerprint scheme decides which keys the calls send, so keep
         # it. With other keys, the bank would charge again.
         self.row = replace(self.row, fingerprint=now.fingerprint, fingerprint_scheme=now.fingerprint_scheme)
         return True
 
+    def resume(self, record: Record) -> None:
+        """Go on from the steps of a record that this attempt has taken over."""
+        self.taken_over = record
+        self._writer.adopt(record.progress)
+
     @property
     def least_steps(self) -> int:
-        # The phase "reserve" has committed, and a failover has lost it. Our next write would list it as done without
-        # its rows, so that write must fail. A call's lost record may be written again, because the charge still exists.
-        return self.progress.steps_to_last_phase if self.progress else 0
+        return self._writer.least_steps
 
     def begin(self) -> None:
-        if self.corrected is not None:  # A correction must leave its second id, since calls derive keys from the id.
+        if self.corrected is not None:
+            # A correction must leave its second id before the first step commits. Retries look for the operation under
+            # the key's own id, and a sweeper that finishes it knows nothing of the page that it was to replace.
             corrections.take_place_at_once(self, self.corrected)
         self._driver = connections[self.store.alias].connection
         self.start_renewal()
@@ -218,7 +221,7 @@ class PhasedClaim(Claim):
     def begin_operation(self, definition: Definition) -> None:
         """Call this before the first step of each run, also of one that resumes the operation."""
         self._has_run = True
-        self._stale_after = definition.stale_after.total_seconds()
+        self._writer.keep_sweepers_away(definition.stale_after.total_seconds())
         self._is_durable = not db.within_test_case(connections[self.store.alias])
 
     def check_next_step(self, what: str) -> None:
@@ -422,7 +425,7 @@ class PhasedClaim(Claim):
         logger.info("%s goes on with the answer that has come from outside.", self.row.id)
         self.stop_renewal()
         self.row = replace(self.row, owner_token=record.owner_token)
-        self.progress, self._stored = record.progress, None
+        self._writer.adopt(record.progress)
         self.doubt = self.ended = None
         self.start_renewal()
         return record.progress.step(call.name)
@@ -439,13 +442,8 @@ class PhasedClaim(Claim):
         return progress
 
     def _note_committed(self, written: ProgressColumns) -> None:
-        # To save time, the next write may only append its step, and check that the record has the step before. Suppose
-        # this write has changed an earlier step, and added none. If a failover lost it, that check would still pass,
-        # and the change would be gone. So append only after a write that has added a step, or was itself an append.
-        has_added_step = len(written.steps) > len(self.progress.steps if self.progress else ())
-        if has_added_step or written.kept is not None:
-            self._stored = written
-        self.progress, self._unconfirmed = written.progress, None
+        self._writer.note_committed(written)
+        self._unconfirmed = None
 
     def _write(self, progress: Progress) -> ProgressColumns:
         """Write the progress to the record, in the open transaction if there is one.
@@ -455,11 +453,9 @@ class PhasedClaim(Claim):
         """
         connection = connections[self.store.alias]
         driver = connection.connection
-        columns = self._encode(progress)
-        # The connection may have broken during a long call, and the answer of the other system must not be lost.
-        advanced = repeat_if_broken(connection, lambda: self._advance(columns, self.row.lease, self._stale_after))
+        written = self._writer.write(self.row, progress, durable=self._is_durable)
         self._has_lost_connection |= _was_replaced(driver, connection)
-        if not advanced:
+        if written is None:
             logger.warning(
                 "%s was taken over, or the database has lost a commit; this attempt at %s stops.",
                 self.row.id,
@@ -469,27 +465,7 @@ class PhasedClaim(Claim):
             raise LeaseLost
         if self._renewal is not None:
             self._renewal.restart_cap()
-        return columns
-
-    def _encode(self, progress: Progress) -> ProgressColumns:
-        columns = write_progress(self.row.id, progress, self.store.alias, self._stored)
-        self._stored = None  # If this write fails, the record may have the old steps or the new, so do not append.
-        return columns
-
-    def _advance(self, columns: ProgressColumns, lease: float, stale_after: float) -> bool:
-        is_advanced = self.store.advance(
-            self.row.id,
-            self.row.owner_token,
-            columns,
-            lease=lease,
-            stale_after=stale_after,
-            durable=self._is_durable,
-            least_steps=self.least_steps,
-        )
-        if is_advanced or columns.kept is None:
-            return is_advanced
-        # The append found steps missing, as after a failover. If they are only calls, writing all steps restores them.
-        return self._advance(replace(columns, kept=None), lease, stale_after)
+        return written
 
     def record_lost_phases(self, error: Exception) -> None:
         """After a failover has lost "reserve", store that it is lost, and the calls that followed, for a person to see.
@@ -499,12 +475,7 @@ class PhasedClaim(Claim):
         if self.ended is not RequestOutcome.FENCED or self.progress is None:
             return
         record = self.find_own_record(error)
-        if record is None:
-            return
-        stored_steps = len(record.progress.steps) if record.progress else 0
-        progress = self.progress.with_phases_lost(after=stored_steps)
-        if progress.lost_phases:
-            self.progress = progress
+        if record is not None and (progress := self._writer.mark_lost_phases(record.progress)):
             self._write(progress)
 
     # The end of an attempt.
@@ -641,11 +612,9 @@ class PhasedClaim(Claim):
     def end_lease_in(self, seconds: float) -> None:
         """Keep retries and sweepers away for so long. After a time-out, sweepers also leave the call time to arrive."""
         self.stop_renewal()
-        if self.progress is None:
-            return
-        stale_after = 0.0 if isinstance(self.doubt, UnexecutedCall) else self._stale_after
+        may_call_arrive = not isinstance(self.doubt, UnexecutedCall)
         with suppress(DatabaseFailure):  # If the database is down, the lease just keeps its old end.
-            self._advance(self._encode(self.progress), lease=seconds, stale_after=stale_after)
+            self._writer.end_lease_in(self.row, seconds, may_call_arrive=may_call_arrive, durable=self._is_durable)
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
         """Ask for a person if our idle timeout keeps ending a phase, as one that computes for long without a query."""
