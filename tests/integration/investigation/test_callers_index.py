@@ -3,6 +3,7 @@
 import random
 from datetime import timedelta
 
+import psycopg
 import pytest
 from django.db import connections, transaction
 from django.utils import timezone
@@ -10,10 +11,12 @@ from django.utils import timezone
 from django_idempotency.investigation.finding import Search
 from django_idempotency.investigation.other_requests import find_others
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.storage.after_migrate import adapt_after_migrate
 from django_idempotency.storage.retention.intervals import Interval
 from django_idempotency.storage.retention.partitions import create_partitions
 from tests.support.databases.callers_index import build_index, start_building
 from tests.support.databases.records import PAY, claim
+from tests.support.processes.poolers import pgbouncer
 
 pytestmark = pytest.mark.full
 
@@ -62,6 +65,30 @@ def test_a_new_partition_inherits_it(lab, alias):
     assert (lab.ask(LEAVES, "idempotency_key_callers"), lab.ask(IS_VALID)) == (before + 1, True)
 
 
+def test_a_second_run_adds_no_index_to_a_new_partition(lab, alias):
+    indexes = "SELECT count(*) FROM pg_indexes WHERE schemaname = current_schema()"
+    build_index(connections[alias].settings_dict)
+    start = timezone.now() + timedelta(days=900)
+    with transaction.atomic(using=alias):
+        create_partitions(connections[alias], [Interval(start, start + timedelta(days=1))])
+    before = lab.ask(indexes)
+    build_index(connections[alias].settings_dict)
+    assert (lab.ask(indexes), lab.ask(IS_VALID)) == (before, True)
+
+
+def test_no_time_out_stays_on_the_connection_of_a_pooler(lab, alias, tmp_path):
+    entry = connections[alias].settings_dict
+    with (
+        pgbouncer(tmp_path, size=1, entry=entry) as port,
+        psycopg.connect(host="127.0.0.1", port=port, dbname=entry["NAME"], user="any", autocommit=True) as site,
+    ):
+        site.execute(f"SET search_path = {lab.schema}")  # This stays on the only connection, which psql gets too.
+        before = site.execute("SHOW statement_timeout").fetchone()
+        build_index(entry | {"HOST": "127.0.0.1", "PORT": port, "OPTIONS": {}})
+        assert site.execute("SHOW statement_timeout").fetchone() == before
+    assert lab.ask(IS_VALID) is True
+
+
 def test_a_very_long_scope_is_sealed_and_told_from_one_that_begins_alike(alias):
     build_index(connections[alias].settings_dict)
     # Characters of four bytes, which cannot be compressed.
@@ -72,9 +99,16 @@ def test_a_very_long_scope_is_sealed_and_told_from_one_that_begins_alike(alias):
     assert set(Search(alias, callers=[f"{long}1"]).find()) == {first, second}
 
 
-def test_the_page_of_a_key_and_the_search_by_customer_use_it(lab, alias):
+@pytest.mark.parametrize("is_flat", [False, True])
+def test_the_page_of_a_key_and_the_search_by_customer_use_it(lab, alias, settings, is_flat):
+    if is_flat:
+        settings.IDEMPOTENCY = {"DATABASES": [alias], "FLAT_DATABASES": [alias]}
+        adapt_after_migrate(alias)
+        for number in range(100, 300):  # In an almost empty table, the planner prefers the index on the expiry.
+            seal(alias, f"auth.user:{number}")
     key = seal(alias, "auth.user:5")
-    build_index(connections[alias].settings_dict)
+    for _ in range(2):
+        build_index(connections[alias].settings_dict, is_flat=is_flat)
     lab.do("SET enable_seqscan = off")
     sent = []
 
