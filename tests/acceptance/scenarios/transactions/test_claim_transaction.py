@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 from django.core.exceptions import PermissionDenied
-from django.db import IntegrityError, OperationalError, connection, connections, transaction
+from django.db import DataError, IntegrityError, OperationalError, connection, connections, transaction
 from django.http import JsonResponse
 from django.test import RequestFactory
 from django.urls import resolve
@@ -286,6 +286,44 @@ class TestWhatDoesNotReturn:
 
         site.add(viewset(Handling(handle), {"mode": mode}))
         assert (site.send().status_code, rows(), records()) == (status, 0, 0)
+
+
+def catch_time_out():
+    with contextlib.suppress(OperationalError), connection.cursor() as cursor:
+        cursor.execute("SET LOCAL statement_timeout = '50ms'")
+        cursor.execute("INSERT INTO auth_group (name) SELECT 'late' FROM pg_sleep(5)")
+
+
+@pytest.mark.wide
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="has no statement_timeout")
+class TestCaughtTimeOut:
+    @pytest.mark.parametrize("writes_again", [False, True])
+    def test_the_client_may_retry_and_the_log_has_the_advice(
+        self, site, in_atomic_requests, mode, writes_again, caplog
+    ):
+        def handle(call):
+            effect()
+            catch_time_out()
+            if writes_again:
+                effect()
+            return Reply(201, {})
+
+        site.add(viewset(Handling(handle, answers()), {"mode": mode}))
+        assert (problem(site.send()), rows(), records()) == ("transaction-conflict", 0, 0)
+        assert any("statement_timeout" in each and "atomic() block" in each for each in caplog.messages)
+        assert (site.send().status_code, rows()) == (201, 1)
+
+    def test_one_in_a_block_of_its_own_does_not_hide_a_later_error_that_lasts(self, site, mode):
+        def handle(call):
+            with transaction.atomic():
+                catch_time_out()
+                transaction.set_rollback(True)
+            with contextlib.suppress(DataError), connection.cursor() as cursor:
+                cursor.execute("SELECT 1 / 0")
+            return Reply(201, {})
+
+        site.add(viewset(Handling(handle), {"mode": mode}))
+        assert problem(site.send()) == "broken-transaction"
 
 
 class HangsUp:
