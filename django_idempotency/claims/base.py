@@ -2,7 +2,7 @@
 
 A ``Claim`` gets the key in ``try_claim``, and ``prepare_handler`` makes it the current claim. After the handler (the
 view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception. An attempt
-that fails before its handler ends in ``withdraw``.
+that fails before its handler ends in ``withdraw``. ``refusals`` decides which error the client gets instead.
 
 A request reports how it arrived, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports how it ended,
 such as RELEASED.
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from uuid import UUID
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
@@ -27,7 +27,6 @@ from ..core.errors import (
     BrokenTransaction,
     Held,
     IdempotencyError,
-    InProgress,
     LeaseLost,
     OutcomeUnknown,
     SilentTooLong,
@@ -36,36 +35,25 @@ from ..core.errors import (
 )
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
-from ..core.scope import WITHOUT_KEY
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
 from ..internals.asgiref import shield_coroutines
 from ..internals.django import db
 from ..internals.django.db import within_test_case
-from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
 from ..storage.retention import coverage
 from ..transactions.broken_connections import repeat_if_broken
-from ..transactions.errors import (
-    find_first_failure,
-    is_cut_short,
-    is_in_broken_transaction,
-    is_lost,
-    may_be_idle_timeout,
-    may_hide_outage,
-    sqlstate,
-    transient_cause,
-)
+from ..transactions.errors import is_cut_short, is_lost, sqlstate
 from ..transactions.precautions import Precautions
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
+from . import refusals
 from .endings import HandlerResult
 lazy from ..core.wording import spell_duration
 lazy from ..internals.django.proofs import prove_names
 lazy from ..internals.generators import close_generators
-lazy from ..storage.dialects import Now
 lazy from . import renewal
 
 logger = logging.getLogger("django_idempotency")
@@ -343,63 +331,12 @@ class Claim:
         self.close_generators(error)
         self._end_and_report(partial(self._end_unsealed, error))
 
-    def require_connection(self, error: BaseException | None = None) -> None:
-        """:raises TransactionConflict: the connection was lost while the view ran. The view's ``error`` is logged."""
-        if self.health.connection_lost:
-            self._refuse_if_idle_too_long(error)
-            logger.warning(
-                "%s: the session of the database has ended, and the view went on.", self.row.id, exc_info=error
-            )
-            self.ended = RequestOutcome.UNAVAILABLE
-            raise TransactionConflict
-
     def find_elapsed_silence_limit(self) -> float | None:
         """Return the idle timeout of this claim or an outer one, if enough time has passed for it to have fired."""
         limit = self.silence_limit
         if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit:
             return limit
         return None if self.outer is None else self.outer.find_elapsed_silence_limit()
-
-    def _refuse_if_idle_too_long(self, error: BaseException | None) -> None:
-        """:raises SilentTooLong: the connection was probably closed by the idle timeout that we set."""
-        if limit := self.find_elapsed_silence_limit():
-            reason = f"its session has ended, as it does after {spell_duration(limit)} without a statement"
-            reason = f"{reason}. To allow more, raise IDEMPOTENCY['RENEWAL_CAP']"
-            logger.error("%s was rolled back by the database: %s.", self.row.id, reason, exc_info=error)
-            self.ended = RequestOutcome.UNAVAILABLE
-            raise SilentTooLong(reason) from error
-
-    def is_raw_driver_error(self, error: BaseException | None) -> bool:
-        """Return whether ``error`` is a database error that Django has not wrapped, as from psycopg's ``copy()``."""
-        connection: Any = connections[self.store.alias]
-        return isinstance(error, connection.Database.Error)
-
-    def refuse_if_race_lost(self, error: BaseException) -> None:
-        """:raises InProgress: ``error`` means that a request on another Galera node won the race for the key."""
-        if self.store.has_lost_race(self.row, error):
-            self.ended = RequestOutcome.CONFLICT
-            raise InProgress from error
-
-    def refuse_if_transient(self, error: BaseException) -> None:
-        """:raises TransactionConflict: the view raised a temporary database error, so a retry can succeed."""
-        # After a deadlock we do not run the view again ourselves, because that would repeat its calls to other systems.
-        self.refuse_if_race_lost(error)
-        first = find_first_failure(error)
-        is_raw_driver_error = self.is_raw_driver_error(error)
-        is_database_error = is_raw_driver_error or isinstance(error, DatabaseFailure)
-        why = transient_cause(first) if is_database_error else None
-        if why:
-            if may_be_idle_timeout(first):
-                self._refuse_if_idle_too_long(error)
-            # The exception becomes a 503, so log it for error trackers. Its traceback shows the query, which may time
-            # out again in every retry.
-            logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
-            self.ended = RequestOutcome.UNAVAILABLE
-            raise TransactionConflict from error
-        # Only the errors below become a 503 if the connection is lost. Any other error propagates, because a 503 would
-        # hide a bug that kills the connection every time, such as a row that is too large.
-        if is_raw_driver_error or is_in_broken_transaction(error) or may_hide_outage(error):
-            self.require_connection(error)
 
     def _end_and_report(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
         """Call ``how`` to end the transactions, and then report the outcomes of the request.
@@ -414,10 +351,10 @@ class Claim:
         except BaseException as error:
             self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
             raised = outcome_of(error)
-            if isinstance(error, SilentTooLong) and self.is_outermost and self._is_worth_a_retry():
-                raise self._annotate_error(TransactionConflict()) from error
+            if isinstance(error, SilentTooLong) and self.is_outermost and refusals.is_worth_a_retry(self):
+                raise refusals.annotate(self, TransactionConflict()) from error
             if isinstance(error, IdempotencyError):
-                self._annotate_error(error)
+                refusals.annotate(self, error)
             raise
         finally:
             self.is_over = True
@@ -435,22 +372,6 @@ class Claim:
                     self._reporter.report_end(failure)
             for call in self.after_end:
                 call()
-
-    def _is_worth_a_retry(self) -> bool:
-        """After ``SilentTooLong``, a retry helps only if another attempt has the key now, or the database is down."""
-        kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
-        try:
-            return repeat_if_broken(connections[self.store.alias], kept.exists)
-        except DatabaseFailure, TransactionConflict:
-            return True
-
-    def _annotate_error(self, error: IdempotencyError) -> IdempotencyError:
-        """Add the record's id to ``error``, and advise against a retry if no key protects the request."""
-        error.record_id = self.row.id
-        if isinstance(error, OutcomeUnknown | LeaseLost) and self.row.scope.startswith(f"{WITHOUT_KEY} "):
-            # A sweeper may finish this operation, and a retry would begin another one.
-            error.detail, error.retry_after = "Do not repeat the request unless you know that it has failed.", None
-        return error
 
     def seal(self, response: RecordedResponse, *, durable: bool) -> None:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.

@@ -21,7 +21,7 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..awaiting import awaited
-from ..claims import corrections
+from ..claims import corrections, refusals
 from ..claims.base import Claim, is_rolled_back
 from ..claims.endings import HandlerResult, SpecialKey
 from ..claims.leased import commit_before_claim
@@ -496,7 +496,7 @@ class PhasedClaim(Claim):
         if self.sealed is not None and fails_whole_request(error):
             # The operation has charged the card, and the view then called a @once function that raised a 503. That
             # error would tell the client that nothing was saved, and invite a retry even without a key. So replace it.
-            raise self._annotate_error(OutcomeUnknown()) from error
+            raise refusals.annotate(self, OutcomeUnknown()) from error
 
     def _end_with_result(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response that the operation has sealed, or None if no operation has begun.
@@ -511,7 +511,7 @@ class PhasedClaim(Claim):
         # If the operation has sealed its response, this does nothing.
         self._end_unsealed(result.exception)
         if self.sealed is None:
-            self.require_connection()
+            refusals.require_connection(self)
         else:
             require_replicated(self.connection)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
@@ -568,7 +568,7 @@ class PhasedClaim(Claim):
             logger.info("%s is released.", self.row.id)
             self.ended = RequestOutcome.RELEASED
             if error is not None:
-                self.refuse_if_transient(error)
+                refusals.refuse_if_transient(self, error)
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)
