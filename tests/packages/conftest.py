@@ -13,8 +13,8 @@ from django.urls import include, path
 def imported_shop():
     """Import the shops, and keep their operations out of the registry that other tests see."""
     from django_idempotency.recovery.sweeping import load_operations
-    from tests.packages.extras.bookshop_helpers import SECRET
-    from tests.packages.extras.checkout_stand_in import CheckoutStandIn
+    from tests.packages.extras.payments.bookshop_helpers import SECRET
+    from tests.packages.extras.payments.checkout_stand_in import CheckoutStandIn
 
     with CheckoutStandIn() as server:
         account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": server.url}
@@ -31,7 +31,7 @@ def shop(committed, imported_shop, settings, monkeypatch):
     import stripe
 
     from django_idempotency.recovery.sweeping import load_operations
-    from tests.packages.extras.bookshop_helpers import Shop
+    from tests.packages.extras.payments.bookshop_helpers import Shop
 
     server, operations = imported_shop
     server.reset()

@@ -29,7 +29,7 @@ from example_project.payments.factories import (
 )
 from example_project.payouts import models as payouts
 from example_project.storefront import models as storefront
-from tests.packages.extras.checkout_stand_in import CheckoutStandIn
+from tests.packages.extras.payments.checkout_stand_in import CheckoutStandIn
 from tests.support.processes.browser import browsing
 from tests.support.processes.servers import served
 from tests.support.timing.waiting import eventually

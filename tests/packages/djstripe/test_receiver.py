@@ -9,7 +9,7 @@ from django.urls import include, path
 from djstripe.models import Event, Session, WebhookEndpoint
 
 from example_project.bookshop.models import Order, Payment, Shipment
-from tests.packages.extras.bookshop_helpers import SECRET
+from tests.packages.extras.payments.bookshop_helpers import SECRET
 
 
 @pytest.fixture(autouse=True)

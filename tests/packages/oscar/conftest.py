@@ -9,7 +9,7 @@ if "oscar.config.Shop" in settings.INSTALLED_APPS:
     from .fixtures import database, enter, shop, visit  # noqa: F401
 
     # Load the ledger test's visitors without its __init__.py, which imports apps that this shop does not install.
-    PAYING = "tests.packages.extras.paying"
+    PAYING = "tests.packages.extras.payments.paying"
     sys.modules[PAYING] = module_from_spec(find_spec(PAYING))
 else:
     collect_ignore_glob = ["test_*.py"]

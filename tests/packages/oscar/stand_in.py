@@ -8,7 +8,7 @@ and a confirmation with another ``capture_method`` is refused.
 Assumed: a debit with a later capture gets 400, and an approval in an app makes a hold.
 """
 
-from tests.packages.extras.stripe_stand_in import StandIn, error
+from tests.packages.extras.payments.stripe_stand_in import StandIn, error
 
 
 class StandInWithHolds(StandIn):

@@ -14,7 +14,7 @@ from django_idempotency.outbox import stage
 from example_project.oscar_checkout import tasks, views
 from example_project.oscar_checkout.account import intents
 from example_project.oscar_checkout.reports import find_unpaid_orders
-from tests.packages.extras.stripe_stand_in import error
+from tests.packages.extras.payments.stripe_stand_in import error
 from tests.support.processes.localstripe import serve_localstripe
 
 from .shop import PREVIEW, WrongCharges, list_errors, run_in_fork, work

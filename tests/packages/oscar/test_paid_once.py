@@ -13,8 +13,8 @@ from oscar.apps.payment.models import Source, Transaction
 from django_idempotency.outbox import stage
 from example_project.oscar_checkout.payments import is_paid
 from example_project.oscar_checkout.tasks import recheck
-from tests.packages.extras.paying import banks
-from tests.packages.extras.paying.shop import PRICE, Shop
+from tests.packages.extras.payments.paying import banks
+from tests.packages.extras.payments.paying.shop import PRICE, Shop
 
 from .shop import PREVIEW, add_source_in_the_admin, let_pauses_run_out, make_product, sweep_and_work, work
 

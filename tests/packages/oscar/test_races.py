@@ -18,7 +18,7 @@ from example_project.oscar_checkout.account import intents
 from example_project.oscar_checkout.admin import SourceAdmin
 from example_project.oscar_checkout.payments import is_paid
 from example_project.oscar_checkout.reports import find_unpaid_orders
-from tests.packages.extras.stripe_stand_in import error
+from tests.packages.extras.payments.stripe_stand_in import error
 
 from .shop import (
     PREVIEW,

@@ -46,7 +46,8 @@ SLOW_TOOLS = (
 """``--narrow`` leaves these out. They take long, and test a demo, a report or a schedule, and not what guards money."""
 
 _QUEUES = (
-    "tests/packages/extras/test_other_queues.py::test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row"
+    "tests/packages/extras/queues/test_other_queues.py"
+    "::test_after_a_rollback_and_a_retry_the_task_runs_once_and_sees_its_row"
 )
 
 _VISITS = "tests/acceptance/browser/visits"
@@ -54,7 +55,7 @@ _VISITS = "tests/acceptance/browser/visits"
 SAMPLES = (
     *(f"{_QUEUES}[{queue}]" for queue in ("huey", "q", "rq", "dramatiq")),
     "tests/acceptance/celery/test_deferred_tasks.py::test_a_kill_at_any_point_runs_no_task_twice_and_loses_none_unlisted[redis]",
-    "tests/packages/extras/test_paid_once.py::test_money_moves_once_whatever_a_visitor_presses",
+    "tests/packages/extras/payments/test_paid_once.py::test_money_moves_once_whatever_a_visitor_presses",
     "tests/integration/outbox/test_deferred_failures.py",
     "tests/acceptance/browser/test_on_call.py::test_a_result_is_shown_before_it_is_booked_and_its_error_is_named",
     f"{_VISITS}/test_slow_answers.py::test_she_corrects_a_typo_before_the_answer[chromium]",

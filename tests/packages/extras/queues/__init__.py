@@ -1,1 +1,4 @@
-"""A project with the queues other than Celery. They read their settings once, so it has its own processes."""
+"""The queues other than Celery, and a project that has them.
+
+They read their settings once, so that project has its own processes.
+"""

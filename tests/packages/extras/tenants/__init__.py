@@ -1,0 +1,1 @@
+"""django-tenants and django-pgschemas, and the projects that their tests start."""

@@ -7,8 +7,8 @@ from django.contrib.auth.models import User
 from django.db.models import F
 
 from example_project.storefront.models import Payment, Refund
-from tests.packages.extras.paying.shop import add_in_the_admin
-from tests.packages.extras.paying.storefront import load, run_task
+from tests.packages.extras.payments.paying.shop import add_in_the_admin
+from tests.packages.extras.payments.paying.storefront import load, run_task
 from tests.support.repository.walkthrough import REPOSITORY
 
 

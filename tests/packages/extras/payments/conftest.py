@@ -10,7 +10,7 @@ from django_idempotency.claims import claim_or_replay
 
 @pytest.fixture
 def project(shop, settings, monkeypatch):
-    from tests.packages.extras.paying.project import Project
+    from tests.packages.extras.payments.paying.project import Project
     from tests.support.payments.bank import Bank
 
     # A second click on a form waits for 20 seconds, also for a worker that is dead. Here, that takes four pauses.

@@ -47,7 +47,7 @@ def test_a_new_project_with_django_pgschemas_migrates_and_keeps_keys(empty_datab
 
 @pytest.mark.timeout(900)
 def test_work_ends_the_same_whoever_finishes_it(empty_database, tmp_path):
-    tests = Path(__file__).parent / "tenants" / "finishing.py"
+    tests = Path(__file__).parent / "finishing.py"
     options = ["-n0", "-q", "--noconftest", "--tb=short", "-Wdefault", "--ds=tests.packages.extras.tenants.settings"]
     project = subprocess.run(
         [sys.executable, "-m", "pytest", *options, str(tests)],

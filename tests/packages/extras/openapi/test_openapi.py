@@ -334,7 +334,10 @@ def test_a_policy_that_needs_a_request_is_reported(generate, capsys):
 
 def test_the_schema_of_the_example_project_is_valid():
     command = [sys.executable, "-m", "django", "spectacular", "--validate"]
-    settings = {"DJANGO_SETTINGS_MODULE": "tests.packages.extras.openapi_settings", "DATABASE_URL": "sqlite://:memory:"}
+    settings = {
+        "DJANGO_SETTINGS_MODULE": "tests.packages.extras.openapi.openapi_settings",
+        "DATABASE_URL": "sqlite://:memory:",
+    }
     done = subprocess.run(command, env=os.environ | settings, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout.count(f"name: {KEY}")) == (0, 10), done.stderr
 

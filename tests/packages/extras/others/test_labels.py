@@ -15,7 +15,7 @@ from tests.support.processes.shipping import AsgiWorkers, OtherDatabase, shippin
     ("server", "path"), [(ApiServer, "/api/labels"), (AsgiWorkers, "/api/async-labels")], ids=["WSGI", "ASGI"]
 )
 def test_a_killed_operation_of_ninja_does_not_buy_again(committed, tmp_path, server, path):
-    with shipping(tmp_path, {"ROOT_URLCONF": "tests.packages.extras.ninja_label_urls"}, server=server) as shop:
+    with shipping(tmp_path, {"ROOT_URLCONF": "tests.packages.extras.ninja.ninja_label_urls"}, server=server) as shop:
         shop.kill_at_each_point(path)
 
 

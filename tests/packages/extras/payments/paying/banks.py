@@ -4,7 +4,7 @@ from uuid import uuid4
 
 from django_idempotency.operations import Happened
 from django_idempotency.stripe.outcomes import key_of, outcome_of
-from tests.packages.extras.stripe_stand_in import error
+from tests.packages.extras.payments.stripe_stand_in import error
 
 REFUNDED_BY_HAND = 300
 

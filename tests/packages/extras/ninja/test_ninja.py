@@ -140,7 +140,7 @@ def test_a_request_without_a_key_has_the_transaction_of_atomic_requests(site, in
 @pytest.mark.parametrize("path", ["/api/deposits", "/api/async-deposits"])
 def test_a_server_that_is_killed_leaves_no_effect_and_twenty_retries_have_one(tmp_path, path):
     kills = Failpoints(tmp_path, "kill", ["after_seal"])
-    environment = {"ROOT_URLCONF": "tests.packages.extras.ninja_urls"}
+    environment = {"ROOT_URLCONF": "tests.packages.extras.ninja.ninja_urls"}
     request = Request(path, {}, "a-key")
     dangerous = served(environment | {"IDEMPOTENCY_FAILPOINTS": kills.specification}, server=AsgiServer)
     with dangerous as api, kills.armed("after_seal") as kill:

@@ -14,7 +14,7 @@ from django_idempotency.keys import from_header
 from django_idempotency.ninja import idempotent
 from django_idempotency.signatures import GitHubSignature, ShopifySignature, StandardWebhooksSignature, StripeSignature
 from django_idempotency.testing import RetrySafety
-from tests.packages.extras.ninjas import view_of
+from tests.packages.extras.ninja.ninjas import view_of
 from tests.support.repository.recipes import run_recipe
 from tests.support.sites.receivers import WRONG, ReceiverTests, deliver, handle, route, signed_policy
 

@@ -33,7 +33,7 @@ def test_checks_judge_the_policy(site):
     api.add_router("/test", router, url_name_prefix="test")
     publish()
     (found,) = check_views()
-    assert (found.id, found.obj) == ("django_idempotency.E021", "tests.packages.extras.ninja_helpers.acts")
+    assert (found.id, found.obj) == ("django_idempotency.E021", "tests.packages.extras.ninja.ninja_helpers.acts")
 
 
 def test_a_check_finds_a_policy_for_other_methods(site):
@@ -52,7 +52,7 @@ def test_a_check_finds_atomic_around_an_operation(site):
     api.post("/unprotected")(decorate_view(transaction.atomic)(lambda request: 1))
     publish()
     (found,) = check_views()
-    assert (found.id, found.obj) == ("django_idempotency.E022", "tests.packages.extras.ninja_helpers.acts")
+    assert (found.id, found.obj) == ("django_idempotency.E022", "tests.packages.extras.ninja.ninja_helpers.acts")
 
 
 async def stream(request):

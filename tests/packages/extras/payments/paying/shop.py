@@ -9,7 +9,7 @@ from django.test import Client
 from django.urls import reverse
 
 from django_idempotency.signatures import StripeSignature
-from tests.packages.extras.bookshop_helpers import SECRET
+from tests.packages.extras.payments.bookshop_helpers import SECRET
 
 from .customer import Customer
 from .staff import Staff

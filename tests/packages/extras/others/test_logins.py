@@ -6,7 +6,7 @@ import sys
 
 
 def test_logins_and_token_views_are_excluded_and_the_other_views_of_their_packages_are_protected():
-    command = [sys.executable, "-m", "tests.packages.extras.login_site"]
+    command = [sys.executable, "-m", "tests.packages.extras.others.login_site"]
     site = subprocess.run(command, capture_output=True, check=False, text=True)
     assert site.returncode == 0, site.stderr
     found = json.loads(site.stdout)

@@ -14,7 +14,7 @@ BUYERS = ["customer", "guest with a cookie", "guest with a header"]
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="the shop needs an empty database of PostgreSQL")
 def test_a_repeated_and_a_raced_checkout_make_one_order_for_customers_and_guests(empty_database):
     shop = subprocess.run(
-        [sys.executable, "-m", "tests.packages.extras.oscar_shop"],
+        [sys.executable, "-m", "tests.packages.extras.others.oscar_shop"],
         env=os.environ | {"DATABASE_URL": empty_database},
         capture_output=True,
         check=False,

@@ -8,7 +8,7 @@ from tests.support.repository.releases import ROOT
 
 
 def run_with(middleware):
-    command = [sys.executable, "-m", "tests.packages.extras.reversion_project", middleware]
+    command = [sys.executable, "-m", "tests.packages.extras.others.reversion_project", middleware]
     ids, statuses, versions = json.loads(subprocess.check_output(command, cwd=ROOT))
     return "W043" in ids, statuses, versions
 

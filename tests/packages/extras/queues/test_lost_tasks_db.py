@@ -23,7 +23,12 @@ def run(django_db_setup, django_db_blocker):
         pytest.skip("The outage is made with PostgreSQL's commands.")
     name = f"test_tasks_{uuid4().hex}"
     database = {each: connection.settings_dict[each] for each in ("ENGINE", "HOST", "PORT", "USER", "PASSWORD")}
-    program = [sys.executable, "-m", "tests.packages.extras.tasks_db_project", json.dumps(database | {"NAME": name})]
+    program = [
+        sys.executable,
+        "-m",
+        "tests.packages.extras.queues.tasks_db_project",
+        json.dumps(database | {"NAME": name}),
+    ]
 
     def run(steps, *, exits_with=0):
         process = subprocess.run(

@@ -11,7 +11,7 @@ from django.db import connection
 
 from tests.support.timing.waiting import eventually
 
-from .queues.shop import Shop
+from .shop import Shop
 
 pytestmark = pytest.mark.thorough
 

@@ -28,7 +28,7 @@ from .stripe_stand_in import THIN_EVENT, error
 
 pytestmark = pytest.mark.full
 
-SITE = "tests.packages.extras.stripe_site"
+SITE = "tests.packages.extras.payments.stripe_site"
 SECRET = "whsec_for_tests"
 KINDS = {"charge": "payment_intent", "transfer": "transfer", "refund": "refund", "undo": "refund"}
 KILLS = {"kill before": "before_call", "kill after": "after_call"}

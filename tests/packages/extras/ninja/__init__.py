@@ -1,0 +1,1 @@
+"""Django Ninja and Django Ninja Extra."""
