@@ -1,6 +1,6 @@
 """Claim the key of a request, and seal or release it after the handler.
 
-``claiming.claim_key()`` returns the recorded response, or a claim that this request owns. Each mode has its own
+``claim_key()`` returns the recorded response, or a claim that this request owns. Each mode has its own
 ``Claim`` subclass, which decides what shares a transaction. Those in ``atomic`` and ``leased`` end through
 ``transactional``. That of PHASED mode is in ``operations``.
 

@@ -198,8 +198,11 @@ class Claim:
         """Prepare the transaction for the framework's exception handler, because the view has raised ``error``."""
         self.close_generators(error)
 
-    def keeps_writes_after(self, error: BaseException) -> bool:  # noqa: ARG002
-        """Return whether the view may have had an effect that stays if Django turns ``error`` into a 4xx."""
+    def prepare_refusal(self, error: BaseException) -> bool:  # noqa: ARG002
+        """Prepare to record the 4xx that Django may make of ``error``. This may roll back what a 4xx would not keep.
+
+        :returns: whether the view may have had an effect that stays. If not, let ``error`` propagate.
+        """
         return False
 
     def may_outlast(self, error: Exception, *, is_own_refusal: bool) -> bool:  # noqa: ARG002

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import Any
 from uuid import UUID, uuid5
@@ -23,7 +24,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..awaiting import awaited
 from ..claims import corrections, refusals
 from ..claims.base import Claim, is_rolled_back
-from ..claims.endings import HandlerResult, SpecialKey
+from ..claims.endings import Action, HandlerResult, decide_before_first_step
 from ..claims.leased import commit_before_claim
 from ..core.causes import Reason
 from ..core.contexts import contextmanager
@@ -504,8 +505,9 @@ class PhasedClaim(Claim):
         :raises OutcomeUnknown: the operation has begun, and has not finished.
         :raises ImproperlyConfigured: the view returned a success without an operation.
         """
-        is_page = result.special_key is SpecialKey.REPLACED and not (self.progress or self.sealed or self._unconfirmed)
-        if is_page and not self.policy.outcomes.rule_on(result.status, None, result.judged_as).forces_release:
+        has_begun = self.progress or self.sealed or self._unconfirmed
+        find_ruling = partial(self.policy.outcomes.rule_on, result.status, None, result.judged_as)
+        if not has_begun and decide_before_first_step(result, find_ruling) is Action.SEAL_PROVISIONALLY:
             self._seal_provisionally(result)
             return None
         # If the operation has sealed its response, this does nothing.
