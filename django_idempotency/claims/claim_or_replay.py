@@ -32,14 +32,13 @@ from ..core.errors import (
     without_arguments,
 )
 from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_TENANCY, EventRules
-from ..core.headers import PACKED, PACKED_BY
+from ..core.headers import MESSAGES, PACKED, PACKED_BY
 from ..core.keys_and_ids import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of, is_of_function
 from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..failpoints import hit_failpoint
-from ..keys import from_form
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.contents import write_request_line
@@ -72,6 +71,9 @@ _POLL_INTERVAL = 0.1
 MOST_MISMATCHES = 10
 """After so many 422s, a sealed record is locked. Otherwise a caller could guess a PIN in the first request, unseen by
 the view: a wrong guess gets 422, and the right one gets the replay."""
+
+_DOUBLE_CLICK_SECONDS = 2.0
+"""A replay so soon after the seal is that of a second click, whose customer has not seen the first response."""
 
 
 def claim_key(
@@ -252,7 +254,9 @@ def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> boo
     if not corrections.may_correct(record, attempt) or _is_locked(record):
         return False
     refused = corrections.list_repeatable(record, attempt)
-    return not any(_may_be_same_request(each, attempt, request) for each in refused)
+    if any(_may_be_same_request(each, attempt, request) for each in refused):
+        return False
+    return not corrections.has_led_to_effect(record, attempt)
 
 
 def _may_be_same_request(refused: Record, attempt: Claim, request: KeyedRequest) -> bool:
@@ -327,7 +331,7 @@ def _claim_when_free(attempt: Claim, request: KeyedRequest, deadline: float) -> 
     while (answer.verdict is Verdict.WAITED or _is_running(answer.record)) and monotonic() < deadline:
         # Refuse other content at once, except for a form in LEASED mode. There, the running request may only validate
         # the field that lost the focus at the click on "Order", and the order can then take its key.
-        if answer.record and (answer.record.mode is not IdempotencyMode.LEASED or attempt.policy.key is not from_form):
+        if answer.record and (answer.record.mode is not IdempotencyMode.LEASED or not request.is_of_form):
             _check_running(answer.record, attempt, request)
         _pause(attempt)
         answer = attempt.try_claim()
@@ -482,7 +486,10 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     response = record.response
     if PACKED_BY in dict(response.headers):
         response = unpack_by_operation(response, attempt.policy)
-    return Replay(response, record.mode is IdempotencyMode.PHASED and not corrections.is_provisional(record))
+    is_of_operation = record.mode is IdempotencyMode.PHASED and not corrections.is_provisional(record)
+    has_messages = MESSAGES in dict(response.headers)
+    is_late = has_messages and attempt.store.is_sealed_for(record.id, _DOUBLE_CLICK_SECONDS)
+    return Replay(response, is_of_operation, is_late)
 
 
 def _is_locked(record: Record) -> bool:

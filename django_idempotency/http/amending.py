@@ -19,6 +19,7 @@ from ..storage.replacing import replace_response
 from ..transactions.errors import error_class
 from .plan import Plan
 from .recording import render_and_classify
+lazy from .forms.submissions import Submission
 
 logger = logging.getLogger("django_idempotency")
 
@@ -26,8 +27,10 @@ logger = logging.getLogger("django_idempotency")
 class Amendment:
     """Create it before Django's error page is rendered."""
 
-    def __init__(self, plan: Plan, claim: Claim, request: HttpRequest, error: Exception) -> None:
-        self.plan, self.claim, self.request, self.error = plan, claim, request, error
+    def __init__(
+        self, plan: Plan, claim: Claim, request: HttpRequest, error: Exception, form: Submission | None
+    ) -> None:
+        self.plan, self.claim, self.request, self.error, self.form = plan, claim, request, error, form
         messages = get_messages(request)
         self._unshown = messages if isinstance(messages, BaseStorage) and not messages.used else None
         self._shown_on_error_page: BaseStorage | None = None
@@ -44,7 +47,7 @@ class Amendment:
         if isinstance(outcome, BaseException):
             raise outcome
         response, result = render_and_classify(
-            self.plan, self.claim, self.request, outcome, self.error, is_outside=True
+            self.plan, self.claim, self.request, outcome, self.error, form=self.form, is_outside=True
         )
         if response.status_code < 500 and not response.streaming:
             try:

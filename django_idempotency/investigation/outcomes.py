@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
-from ..core.headers import DECLINED, GIVEN_UP, NOT_DECLINED
+from ..core.headers import DECLINED, FORM_ERRORS, GIVEN_UP, NOT_DECLINED
 from ..models import IdempotencyKey
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
@@ -61,6 +61,8 @@ def read_headers(key: IdempotencyKey) -> list[tuple[str, str]]:
 def describe_answer(key: IdempotencyKey) -> str:
     """Return ``declined (302)`` for a record that has a response. Its notes may say more than its status."""
     status = key.response_status or 0
+    if FORM_ERRORS in read_headers(key):
+        return _("form shown again with errors")
     if was_declined(key):
         words = _("given up") if GIVEN_UP in dict(read_headers(key)) else _WORDS[402]
     elif is_for_browser(key) and not was_refused(key) and not has_no_answer(key):

@@ -6,6 +6,7 @@ import sys
 from functools import cache, partial
 
 from django import forms
+from django.contrib.messages.storage.base import BaseStorage
 from django.contrib.sessions.backends.base import SessionBase
 from django.core.handlers import base, wsgi
 from django.db import models, transaction
@@ -14,6 +15,7 @@ from django.db.backends.dummy.base import DatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 from django.forms.renderers import BaseRenderer
 from django.http.multipartparser import MultiPartParser
+from django.middleware.cache import FetchFromCacheMiddleware
 from django.middleware.csp import ContentSecurityPolicyMiddleware
 from django.template.response import SimpleTemplateResponse
 from django.utils import functional, log
@@ -39,11 +41,16 @@ def prove_names() -> None:
     _require(response, "_resource_closers", "_post_render_callbacks")
     session.clear()
     _require(session, "_session_cache")
+    _require(BaseStorage(request), "_queued_messages")
+    _require(BaseStorage, "_loaded_messages")
     _require(base.BaseHandler, "_view_middleware", "_template_response_middleware", "_exception_middleware")
     _require(wsgi.LimitedStream(io.BytesIO(), 0), "_pos")
     _require(MultiPartParser, "sanitize_file_name")
     _require(forms.Form(renderer=BaseRenderer()), "_errors")
     _require(functional.SimpleLazyObject(list), "_wrapped")
+    request.method = "POST"  # The middleware then asks no cache.
+    FetchFromCacheMiddleware(lambda _: response).process_request(request)
+    _require(request, "_cache_update_cache")
     if utilities := sys.modules.get("django.test.utils"):
         _require(utilities, "_TestState")
 

@@ -14,7 +14,7 @@ from django_idempotency.claims.base import note_effect
 from django_idempotency.claims.endings import TABLE, Row
 from django_idempotency.core.errors import IdempotencyError
 from django_idempotency.keys import from_form
-from tests.acceptance.scenarios.form_visits import TEMPLATES
+from tests.acceptance.scenarios.forms.pages import TEMPLATES
 from tests.acceptance.scenarios.site import KEY, REPLAYED, effect, problem, rows
 from tests.acceptance.scenarios.ways import Reply, function, viewset
 
@@ -114,7 +114,7 @@ COLUMNS = {"nothing": None, "incidental": count_in_cache, "effect": effect, "at_
 
 
 def send(site, name, key="a-key"):
-    return site.client("ann").post("/things/", {"name": name, "_idempotency_key": key}, headers={KEY: key})
+    return site.client("ann").post("/things/", {"name": name, "_idempotency_key": key}, headers={KEY: f"{key}-2"})
 
 
 def observe(site, way, end, policy, write):

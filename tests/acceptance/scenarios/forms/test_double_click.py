@@ -18,7 +18,7 @@ from django.urls import path
 from django_idempotency import IdempotencyMode
 from django_idempotency.claims import claim_or_replay
 from django_idempotency.http import idempotent_view
-from django_idempotency.keys import from_body, from_form
+from django_idempotency.keys import from_form
 from django_idempotency.operations import operation
 from tests.support.sites.modes import TRANSACTIONAL
 from tests.support.timing.crowds import Crowd
@@ -46,6 +46,14 @@ def clock(settings, monkeypatch):
     monkeypatch.setattr(claim_or_replay, "sleep", sleep)
     monkeypatch.setattr(claim_or_replay, "monotonic", lambda: clock.seconds)
     return clock
+
+
+def of_cart(request):
+    return "cart-1001"
+
+
+def header_or_form(request):
+    return request.headers.get("Idempotency-Key") or from_form(request)
 
 
 def click(accept="*/*", **fields):
@@ -113,10 +121,11 @@ def test_a_second_click_runs_if_the_first_releases_the_key(first_click, clock, m
         ({}, 8),
         ({"max_wait": timedelta(seconds=0.01)}, 1),
         ({"duplicates_wait": False}, 0),
-        ({"key": from_body("_idempotency_key")}, 0),
-        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 8),
+        ({"key": header_or_form}, 8),
+        ({"key": of_cart}, 0),
+        ({"key": of_cart, "duplicates_wait": True}, 8),
     ],
-    ids=["by default", "with max_wait", "without duplicates_wait", "no form", "no form, with duplicates_wait"],
+    ids=["by default", "max_wait", "no duplicates_wait", "key function", "no form", "no form, but duplicates_wait"],
 )
 def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, clock, mode, policy, seconds):
     with first_click(mode=mode, **policy):
@@ -181,7 +190,7 @@ def test_a_form_with_other_fields_waits_because_the_first_may_only_be_validated(
 
 def test_a_request_with_other_fields_that_is_no_form_is_refused_without_waiting(first_click):
     with (
-        first_click(key=from_body("_idempotency_key"), duplicates_wait=True),
+        first_click(key=of_cart, duplicates_wait=True),
         patch.object(claim_or_replay, "sleep") as sleep,
     ):
         assert click(amount=2).status_code == 422

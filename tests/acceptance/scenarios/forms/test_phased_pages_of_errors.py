@@ -4,7 +4,6 @@ from contextlib import closing
 from datetime import timedelta
 
 import pytest
-from django import forms
 from django.db import connection, connections
 from django.shortcuts import redirect, render
 from rest_framework.views import APIView
@@ -16,18 +15,13 @@ from django_idempotency.keys import from_body, from_form
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
-from tests.acceptance.scenarios.form_visits import TEMPLATES, read_key
 from tests.acceptance.scenarios.site import REPLAYED, assert_replays, effect, problem, records, rows
 from tests.support.timing.crowds import Crowd
 
+from .pages import FIRST_KEY, TEMPLATES, OrderForm, read_key
+
 pytestmark = pytest.mark.usefixtures("committed", "no_operations")
 wide = pytest.mark.wide
-
-FIRST_KEY = "key-of-the-first-page"
-
-
-class OrderForm(forms.Form):
-    name = forms.RegexField("^right")
 
 
 class SoldOut(Exception):
@@ -74,14 +68,6 @@ class Shop:
 def shop(templates):
     templates |= TEMPLATES
     return Shop()
-
-
-@pytest.fixture
-def click(site):
-    def click(name, key=FIRST_KEY):
-        return site.client("ann").post("/things/", {"_idempotency_key": key, "name": name})
-
-    return click
 
 
 @pytest.mark.parametrize("atomic_requests", [False, pytest.param(True, marks=wide)])
@@ -132,8 +118,8 @@ def test_errors_after_an_unanswered_charge_leave_it_to_the_sweeper(site, shop, c
 
 @wide
 def test_a_refusal_that_has_written_in_another_mode_is_not_replaced(site, shop, click):
-    site.add(shop.protect(mode="at_most_once", key=from_body("_idempotency_key")))
-    click("wrong")
+    site.add(shop.protect(mode="at_most_once", key=from_body("token")))
+    click("wrong", key="another", token=FIRST_KEY)
     site.urlpatterns.clear()
     site.add(shop.protect())
     assert (problem(click("right")), shop.charges) == ("key-reused", [])

@@ -11,7 +11,7 @@ from django.http import HttpResponse, StreamingHttpResponse
 
 from django_idempotency.claims import claim_or_replay
 from django_idempotency.http import idempotent_view
-from django_idempotency.keys import from_body, from_form
+from django_idempotency.keys import from_form
 from tests.acceptance.scenarios.site import REPLAYED, effect, problem, rows
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -67,7 +67,7 @@ def write_in_stream(request):
         (add_hook, {}),
         (write_in_stream, {}),
         (lambda request: HttpResponse(status=204), {}),
-        (order, {"key": from_body("_idempotency_key")}),
+        (order, {"key": lambda request: "not-that-of-the-form"}),
     ],
     ids=["hook", "stream", "204", "no form"],
 )

@@ -7,7 +7,8 @@ import os
 
 import pytest
 
-from tests.acceptance.scenarios.form_visits import TEMPLATES, play_visit
+from .pages import TEMPLATES
+from .visits import play_visit
 
 QUICK = range(4)
 MANY = range(*map(int, os.environ.get("VISITS", "4:120").split(":")))

@@ -3,29 +3,23 @@
 from threading import Event
 
 import pytest
-from django import forms
 from django.contrib.auth.models import User
 from django.db import connection, transaction
 from django.http import HttpResponse, JsonResponse
 from django.shortcuts import redirect, render
 from django.test import Client
 
-from django_idempotency import Decision, OutcomeRules
+from django_idempotency import Decision, FingerprintRules, OutcomeRules
 from django_idempotency.claims import corrections
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
-from tests.acceptance.scenarios.form_visits import TEMPLATES, read_key
 from tests.acceptance.scenarios.site import REPLAYED, assert_replays, effect, problem, records, rows
 from tests.support.timing.crowds import Crowd
 
+from .pages import FIRST_KEY, TEMPLATES, OrderForm, read_key
+
 pytestmark = pytest.mark.usefixtures("committed")
 wide = pytest.mark.wide
-
-FIRST_KEY = "key-of-the-first-page"
-
-
-class OrderForm(forms.Form):
-    name = forms.RegexField("^right")
 
 
 @pytest.fixture
@@ -49,14 +43,6 @@ def shop(site, templates):
         return runs
 
     return add
-
-
-@pytest.fixture
-def click(site):
-    def click(name, key=FIRST_KEY, **fields):
-        return site.client("ann").post("/things/", {"_idempotency_key": key, "name": name, **fields})
-
-    return click
 
 
 def save_a_row(request):
@@ -91,11 +77,12 @@ def test_a_charge_that_has_timed_out_is_not_made_again_for_a_click_that_differs(
 @wide
 def test_a_refusal_that_an_earlier_release_has_recorded_stays_correctable(shop, click, site):
     """With a key from another finder, the record gets the same notes as a form's had in format 12."""
-    shop(save_a_row, "fragment.html", key=from_body("_idempotency_key"))
-    click("wrong")
+    rules = FingerprintRules(exclude=["_idempotency_key"])
+    shop(save_a_row, "fragment.html", key=from_body("token"), fingerprint=rules)
+    click("wrong", key="another", token=FIRST_KEY)
     site.urlpatterns.clear()
-    shop()
-    assert [click(name).status_code for name in ("worse", "wrong", "right")] == [200, 422, 302]
+    shop(fingerprint=rules)
+    assert [click(name, token=FIRST_KEY).status_code for name in ("worse", "wrong", "right")] == [200, 422, 302]
     assert rows() == 2
 
 

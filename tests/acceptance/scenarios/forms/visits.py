@@ -4,9 +4,9 @@ The customer knows only what she means to order. After each of her steps, exactl
 mailed, once. Her browser takes each key from the page that it was sent.
 """
 
-import re
+from collections import defaultdict
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from random import Random
 from typing import NamedTuple
@@ -27,23 +27,30 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_form
 from django_idempotency.operations import operation
 from example_project.payments.models import Transfer
+from tests.acceptance.scenarios.site import REPLAYED, effect
+from tests.support.databases.claim_paths import PATHS, taking
 from tests.support.timing.crowds import Crowd
 
-from .site import REPLAYED, effect
-
-TEMPLATES = {
-    "page.html": "{% load idempotency %}<form>{% idempotency_key %}{{ form.errors }}</form>",
-    "fragment.html": "{{ form.errors }}",
-    "thanks.html": "Thank you",
-}
+from . import pages
+from .pages import let_seconds_pass, read_key
 
 RUN = "Run"
 """This header numbers the runs of the view."""
 
 
-class OrderForm(forms.Form):
-    name = forms.RegexField("^right")
+@dataclass
+class World:
+    """What the shop knows outside its database."""
 
+    texts: list[str] = field(default_factory=list)
+    is_sold_out: bool = False
+
+
+def header_or_form(request):
+    return request.headers.get("Idempotency-Key") or from_form(request)
+
+
+class OrderForm(pages.OrderForm):
     def clean(self):
         if self.data["h-captcha-response"] == "expired":
             raise forms.ValidationError("The captcha has expired.")
@@ -77,6 +84,9 @@ class Shop(NamedTuple):
     has_forms_js: bool
     sends_time: bool
     """A script puts the time of each click into a field."""
+    has_key_function: bool
+    claim_path: str
+    """On a new connection to PostgreSQL, a request takes the path ``plain``."""
 
     @classmethod
     def choose(cls, random):
@@ -95,6 +105,8 @@ class Shop(NamedTuple):
             resubmits=toss(0.7),
             has_forms_js=toss(0.3),
             sends_time=toss(0.3),
+            has_key_function=toss(0.3),
+            claim_path=random.choice(PATHS),
         )
 
     @property
@@ -108,21 +120,23 @@ class Shop(NamedTuple):
         has_written = self.before_validation == "writes" and self.mode is not IdempotencyMode.PHASED
         return has_written or self.mode is IdempotencyMode.AT_MOST_ONCE
 
-    def make_view(self, texts):
+    def make_view(self, world):
         runs = count()
         policy = {} if self.has_login else {"scope": lambda request: "a guest"}
         if self.mode is IdempotencyMode.PHASED:  # There, a success without an operation needs a rule.
             policy["outcomes"] = OutcomeRules(by_status={204: Decision.RELEASE})
 
-        @idempotent_view(key=from_form, mode=self.mode, endpoint="order", **policy)
+        @idempotent_view(
+            key=header_or_form if self.has_key_function else from_form, mode=self.mode, endpoint="order", **policy
+        )
         def view(request):
-            response = self.serve(request, texts)
+            response = self.serve(request, world)
             response[RUN] = next(runs)
             return response
 
         return login_required(view) if self.has_login else view
 
-    def serve(self, request, texts):
+    def serve(self, request, world):
         if request.method == "GET":
             return render(request, "page.html")
         if "validate" in request.POST:
@@ -140,8 +154,10 @@ class Shop(NamedTuple):
             if name.startswith("partly"):  # As in an import, whose good rows are saved.
                 act(name, self.effects)
             elif name.startswith("unconfirmed"):  # An SMS with a code, which leaves no trace in the database.
-                texts.append(name)
+                world.texts.append(name)
             return show(request, "fragment.html" if self.page_stays else "page.html", {"form": form})
+        if world.is_sold_out:
+            return show(request, "sold_out.html", status=400)
         if self.mode is IdempotencyMode.PHASED:
             act_in_operation(name=form.cleaned_data["name"], effects=self.effects)
             return redirect("/thanks/")
@@ -153,13 +169,17 @@ def is_thanks(response):
     return response.status_code == 302 or response.content == b"Thank you"
 
 
+def is_sold_out(response):
+    return response.content.startswith(b"Sold out")
+
+
+def find_shown(responses):
+    """Of two clicks at the same time, the browser shows the response to the one that has arrived later."""
+    return max(responses, key=lambda each: int(each.get(RUN, -1)))
+
+
 def is_replayed_validation(response):
     return REPLAYED in response and not is_thanks(response)
-
-
-def read_key(response):
-    found = re.search(r'name="_idempotency_key" value="([^"]+)"', response.text)
-    return found and found[1]
 
 
 @dataclass
@@ -174,16 +194,20 @@ class Page:
     """The name that was ordered under the key."""
     key_of_script: str | None = None
     """The key that forms.js has made, which it also restores after Back."""
-    is_spent: bool = False
-    """Whether the manual lets a request other than an order use the key up."""
+
+    @property
+    def sent_key(self):
+        return self.key_of_script or self.key
 
 
 class Visit:
-    def __init__(self, shop, random, site, texts):
-        self.shop, self.random, self.texts = shop, random, texts
+    def __init__(self, shop, random, site, world):
+        self.shop, self.random, self.world = shop, random, world
         self.cookies = site.client("ann").cookies
         self.numbers = count()
         self.history = []
+        self.spent_keys = set()  # They have ordered, or the manual lets another request use them up.
+        self.new_keys = defaultdict(list)  # For each key, those that its pages of errors have brought.
         self.intended = []
         self.intended_texts = []
         self.steps = []
@@ -197,7 +221,11 @@ class Visit:
     def play(self):
         steps = [self.validate, self.validate, self.send_wrong, self.send_wrong, self.let_captcha_expire]
         steps += [self.order, self.order, self.send_again, self.go_back, self.open_anew]
-        steps += [self.correct_and_come_back]
+        steps += [self.correct_and_come_back, self.wait]
+        if not self.shop.page_stays:
+            steps += [self.find_it_sold_out]
+            if not self.shop.has_forms_js:  # The manual warns that the script gives a retyped field a new key.
+                steps += [self.correct_twice_and_go_back_twice]
         if self.shop.mode is not IdempotencyMode.PHASED:  # There, only an operation may act.
             steps += [self.send_partly_right]
         if self.shop.replays_errors and not self.shop.sends_time:  # Only equal clicks are known to be one.
@@ -210,7 +238,8 @@ class Visit:
             for kind, done in (("order", ordered), ("mail", mailed)):
                 intended = self.intended if kind in self.shop.effects else []
                 assert sorted(done) == sorted(intended), self.describe(f"{kind}: {done} for {intended}")
-            assert self.texts == self.intended_texts, self.describe(f"SMS: {self.texts} for {self.intended_texts}")
+            texts = self.world.texts
+            assert texts == self.intended_texts, self.describe(f"SMS: {texts} for {self.intended_texts}")
             assert not self.surprises, self.describe(self.surprises)
 
     def describe(self, fault):
@@ -233,6 +262,38 @@ class Visit:
         self.load_again()
         self.send_again()
 
+    def correct_twice_and_go_back_twice(self):
+        """After the order, she makes the same correction on the first page of errors, which has another key."""
+        self.open_anew()
+        self.send_wrong()
+        self.send_wrong()
+        self.order()
+        name = self.page.name
+        self.load_again()
+        self.go_back()
+        self.page.name = name
+        self.expect_refusal(self.click())
+
+    def wait(self):
+        let_seconds_pass(self.random.choice([5, 3600]))
+
+    def find_it_sold_out(self):
+        """An hour later, there is stock, and she reloads the page that has refused her."""
+        self.open_anew()
+        self.type_in("right")
+        self.world.is_sold_out = True
+        responses = self.click()
+        self.expect(responses, is_sold_out)
+        self.world.is_sold_out = False
+        shown = find_shown(responses)
+        self.expect([self.post(shown.submission)], is_sold_out)  # She is only impatient.
+        let_seconds_pass(3600)
+        self.expect([self.post(shown.submission)], is_sold_out if self.shop.errors_spend_key else is_thanks)
+        if not self.shop.errors_spend_key:
+            self.page.ordered = self.page.name
+            self.intended.append(self.page.name)
+        self.spent_keys.add(self.page.sent_key)
+
     def validate(self):
         """A script sends a field to the view, perhaps with a value that it has sent before."""
         self.page.name = self.random.choice(["right", "wrong"])
@@ -240,7 +301,8 @@ class Visit:
         if self.is_key_spent():
             self.expect_refusal([each for each in (first, again) if not is_replayed_validation(each)])
             return
-        self.page.is_spent = self.shop.mode is IdempotencyMode.AT_MOST_ONCE
+        if self.shop.mode is IdempotencyMode.AT_MOST_ONCE:
+            self.spent_keys.add(self.page.sent_key)
         self.expect([first], lambda each: each.status_code in (200, 204))
         if self.shop.mode is not IdempotencyMode.PHASED and not self.shop.sends_time:
             self.expect([again], lambda each: REPLAYED in each)  # The view may have called another system.
@@ -304,9 +366,12 @@ class Visit:
         self.expect(responses, is_thanks)
         self.page.ordered = self.page.name
         self.intended.append(self.page.name)
+        self.spent_keys.add(self.page.sent_key)
 
-    def is_key_spent(self):
-        return self.page.ordered is not None or self.page.is_spent
+    def is_key_spent(self, key=None):
+        """The manual says that a key is spent once that of a later page of errors is."""
+        key = key or self.page.sent_key
+        return key in self.spent_keys or any(map(self.is_key_spent, self.new_keys[key]))
 
     def expect_refusal(self, responses):
         self.surprises += [each for each in responses if each.status_code not in (422, 410)]  # Ten 422s lock the key.
@@ -316,10 +381,11 @@ class Visit:
             self.expect_refusal(responses)
             return
         self.expect(responses, lambda each: b"errorlist" in each.content)
-        self.page.is_spent = has_acted or self.shop.errors_spend_key
-        # Of two clicks at the same time, the browser shows the response to the one that has arrived later.
-        shown = max(responses, key=lambda each: int(each.get(RUN, -1)))
+        if has_acted or self.shop.errors_spend_key:
+            self.spent_keys.add(self.page.sent_key)
+        shown = find_shown(responses)
         if key := read_key(shown):
+            self.new_keys[self.page.sent_key].append(key)
             self.history.append(Page(key, self.page.name, shown.submission))
 
     def expect(self, responses, is_wanted):
@@ -334,7 +400,7 @@ class Visit:
         """Click once or twice, and return the responses."""
         page = self.page
         if self.shop.has_forms_js and page.sent not in (None, page.name):
-            page.key_of_script, page.ordered, page.is_spent = str(uuid4()), None, False
+            page.key_of_script, page.ordered = str(uuid4()), None
         page.sent = page.name
         how = self.random.choice(["once", "once", "twice", "twice at the same time"])
         self.steps.append(how)
@@ -344,8 +410,7 @@ class Visit:
         return [self.post(self.fill_in(captcha)) for _ in range(1 if how == "once" else 2)]
 
     def fill_in(self, captcha="solved", **fields):
-        key = self.page.key_of_script or self.page.key
-        fields |= {"_idempotency_key": key, "name": self.page.name, "h-captcha-response": captcha}
+        fields |= {"_idempotency_key": self.page.sent_key, "name": self.page.name, "h-captcha-response": captcha}
         if self.shop.sends_time:
             fields["time"] = uuid4()
         return fields
@@ -365,7 +430,8 @@ def play_visit(seed, site, in_atomic_requests):
     random = Random(seed)
     shop = Shop.choose(random)
     in_atomic_requests(shop.atomic_requests)
-    texts = []
-    site.add(shop.make_view(texts))
+    world = World()
+    site.add(shop.make_view(world))
     mail.outbox.clear()
-    Visit(shop, random, site, texts).play()
+    with taking(shop.claim_path):
+        Visit(shop, random, site, world).play()

@@ -4,6 +4,7 @@ The template's context is searched before the rendering, because rendering valid
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum, auto
 from typing import Any
 
 from django.forms import BaseForm, BaseFormSet
@@ -12,15 +13,31 @@ from django.forms.utils import ErrorList
 from django.http import HttpRequest, HttpResponse, QueryDict
 from django.template import loader
 
-from ..internals.patching import intercept
-lazy from ..claims.base import Claim, find_current_claim
-lazy from ..internals.django.responses import has_been_validated
+from ...internals.patching import intercept
+lazy from ...claims.base import Claim, find_current_claim
+lazy from ...internals.django.responses import has_been_validated
 
 
-def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> list[bool]:
-    """Return for each form that a page shows again whether it has errors. Call this before rendering the response."""
-    if not isinstance(response, HttpResponse) or response.status_code not in (200, 422):
-        return []
+class FormErrors(Enum):
+    """Which of the forms that a page shows again have errors."""
+
+    NONE = auto()
+    SOME = auto()
+    """The view may have saved the others."""
+    ALL = auto()
+
+
+def find_form_errors(request: HttpRequest, response: object, claim: Claim) -> FormErrors:
+    """Call this before rendering the response."""
+    if not isinstance(response, HttpResponse) or response.status_code not in (200, 400, 422):
+        return FormErrors.NONE
+    have_errors = _search_page(request, response, claim)
+    if not any(have_errors):
+        return FormErrors.NONE
+    return FormErrors.ALL if all(have_errors) else FormErrors.SOME
+
+
+def _search_page(request: HttpRequest, response: HttpResponse, claim: Claim) -> list[bool]:
     renderer = getattr(response, "accepted_renderer", None)
     # Do not test for text/html. The browsable API has that type too, and its data may list errors after a success.
     is_drf_page = getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context")
