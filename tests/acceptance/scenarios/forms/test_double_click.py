@@ -188,6 +188,13 @@ def test_a_form_with_other_fields_waits_because_the_first_may_only_be_validated(
         assert click(amount=2).status_code == second
 
 
+def test_a_phased_form_with_other_fields_is_refused_without_waiting(first_click):
+    """After a wait, it would run the view, and repeat a write outside the operation."""
+    with first_click(mode=IdempotencyMode.PHASED), patch.object(claim_or_replay, "sleep") as sleep:
+        assert click(amount=2).status_code == 422
+    sleep.assert_not_called()
+
+
 def test_a_request_with_other_fields_that_is_no_form_is_refused_without_waiting(first_click):
     with (
         first_click(key=of_cart, duplicates_wait=True),

@@ -16,7 +16,7 @@ from django_idempotency.keys import from_body, from_form
 from tests.acceptance.scenarios.site import REPLAYED, assert_replays, effect, problem, records, rows
 from tests.support.timing.crowds import Crowd
 
-from .pages import FIRST_KEY, TEMPLATES, OrderForm, read_key
+from .pages import FIRST_KEY, TEMPLATES, OrderForm, read_key, read_keys
 
 pytestmark = pytest.mark.usefixtures("committed")
 wide = pytest.mark.wide
@@ -133,6 +133,14 @@ def test_a_slow_bank_that_declines_is_asked_once_for_six_clicks(shop, site, mode
         clicks += [crowd.start(click) for _ in range(5)]
         may_answer.set()
     assert (len(questions), len({each.result().content for each in clicks})) == (1, 1)
+
+
+@wide
+def test_one_more_on_a_page_of_errors_is_not_taken_for_the_correction(shop, click, templates):
+    templates["two_forms.html"] = templates["page.html"] * 2
+    shop(template="two_forms.html")
+    assert [click("right", key).status_code for key in read_keys(click("wrong"))] == [302, 302]
+    assert rows() == 2
 
 
 def roll_back(request):

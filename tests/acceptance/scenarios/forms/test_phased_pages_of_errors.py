@@ -4,6 +4,7 @@ from contextlib import closing
 from datetime import timedelta
 
 import pytest
+from django.contrib.auth.models import Group
 from django.db import connection, connections
 from django.shortcuts import redirect, render
 from rest_framework.views import APIView
@@ -88,6 +89,17 @@ def test_the_first_page_can_still_be_corrected(site, shop, click):
     first = click("right")
     assert_replays(click("right"), first)
     assert (problem(click("wrong")), len(shop.charges), rows(), records()) == ("key-reused", 1, 1, 1)
+
+
+@wide
+def test_a_write_outside_the_operation_leaves_the_key_open_for_a_correction(site, shop, click):
+    @idempotent_view(key=from_form, mode="phased", endpoint="order")
+    def remember_and_order(request):
+        Group.objects.update_or_create(name="the last address")
+        return shop.order(request)
+
+    site.add(remember_and_order)
+    assert ([click(name).status_code for name in ("wrong", "right")], len(shop.charges)) == ([200, 302], 1)
 
 
 @wide
