@@ -3,7 +3,6 @@
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
-from typing import Any
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -37,12 +36,12 @@ def read_in_time(records: Keys, deadline: float | None) -> list[IdempotencyKey] 
         raise
 
 
-def _limit_statements(connection: Any, seconds: float) -> AbstractContextManager[None]:
+def _limit_statements(connection: BaseDatabaseWrapper, seconds: float) -> AbstractContextManager[None]:
     if connection.vendor == "sqlite":
         return _interrupt_after(connection, seconds)
     if connection.vendor != "mysql":
         return time_limit(connection.alias, "statement_timeout", seconds)
-    if connection.mysql_is_mariadb:
+    if connection.mysql_is_mariadb:  # type: ignore[attr-defined]
         return _set_variable(connection, "max_statement_time", seconds)
     return _set_variable(connection, "max_execution_time", round(seconds * 1000))
 
