@@ -12,10 +12,10 @@ from functools import partial
 from itertools import chain
 from tempfile import TemporaryFile
 from time import monotonic
-from typing import Any, cast
+from typing import cast
 
 from django.conf import settings
-from django.http import StreamingHttpResponse
+from django.http import HttpResponseBase, StreamingHttpResponse
 
 from ..claims.base import Claim
 from ..core.states import RecordedResponse
@@ -35,9 +35,10 @@ _FAILED = f"The stream of %s has failed while it was recorded for its key, so th
 _INTERRUPTED = f"The stream of %s has failed while it was recorded for its key, so none of it is sent. {_WAY_OUT}"
 
 
-def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
+def capture_stream(plan: Plan, response: HttpResponseBase, claim: Claim) -> RecordedResponse:
     """Return what a retry will receive, and warn if recording the stream delays it or fails."""
-    if stays_unread(response, plan.policy):
+    stream = cast("StreamingHttpResponse", response)
+    if stays_unread(stream, plan.policy):
         return plan.capture(response, plan.policy)
 
     def warn(template: str) -> None:
@@ -48,7 +49,7 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     try:
         recorded = plan.capture(response, plan.policy)
         if claim.is_anything_open() and not has_events(response):  # A stream of events may never end.
-            _read_to_end_of_block(response, claim)
+            _read_to_end_of_block(stream, claim)
     except Exception:
         warn(_FAILED if claim.wraps_handler else _INTERRUPTED)
         raise

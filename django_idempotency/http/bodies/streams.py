@@ -162,7 +162,7 @@ def stop_buffering(request: HttpRequest) -> None:
         request._stream = stream.source
 
 
-def peek[T](request: Any, read: Callable[[IO[bytes]], T]) -> T | None:
+def peek[T](request: HttpRequest, read: Callable[[IO[bytes]], T]) -> T | None:
     """Return ``read(file)`` for a file with the whole body, which stays readable. Return None if the body is consumed.
 
     :raises UnreadablePostError: a part of the body is missing.
@@ -185,7 +185,7 @@ def peek[T](request: Any, read: Callable[[IO[bytes]], T]) -> T | None:
         return None
     found = read(stream)
     stream.seek(0)
-    request._read_started = is_parsed
+    request._read_started = is_parsed  # type: ignore[attr-defined]
     return found
 
 
@@ -260,7 +260,7 @@ def preserve_request(request: HttpRequest, view_request: object) -> Iterator[Non
         _rewind_own(request, view_request)
 
 
-def _rewind(request: Any, *, is_parsed: bool) -> None:
+def _rewind(request: HttpRequest, *, is_parsed: bool) -> None:
     if isinstance(getattr(request, "_stream", None), _FILES) and _is_started(request):
         if request._stream.closed:
             raise ImproperlyConfigured(
@@ -269,7 +269,7 @@ def _rewind(request: Any, *, is_parsed: bool) -> None:
             )
         request._stream.seek(0)
         # The REST framework reads request.body, which a middleware may have replaced, only while this flag is set.
-        request._read_started = is_parsed or hasattr(request, "_body")
+        request._read_started = is_parsed or hasattr(request, "_body")  # type: ignore[attr-defined]
 
 
 def _rewind_own(request: HttpRequest, view_request: object) -> None:
@@ -285,7 +285,7 @@ class Bookmark:
     The view may go on where earlier code has stopped, such as after the first line, or in a lazy parser of CSV.
     """
 
-    def __init__(self, request: Any, view_request: object) -> None:
+    def __init__(self, request: HttpRequest, view_request: object) -> None:
         self._request, self._view_request = request, view_request
         self._in_uploads: dict[Any, int] = {}
         self._in_streams: list[tuple[Any, int]] = []
@@ -304,4 +304,5 @@ class Bookmark:
         for stream, place in self._in_streams:
             if not stream.closed:
                 stream.seek(place)
-            self._request._read_started = True  # The stream is partly read, so request.body must raise as usual.
+            # The stream is partly read, so request.body must raise as usual.
+            self._request._read_started = True  # type: ignore[attr-defined]
