@@ -35,11 +35,13 @@ from ..core.errors import (
 )
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
+from ..core.scope import WITHOUT_KEY
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
 from ..internals.asgiref import shield_coroutines
 from ..internals.django import db
 from ..internals.django.db import within_test_case
+from ..models import IdempotencyKey
 from ..signals import report
 from ..storage import Store
 from ..storage.retention import coverage
@@ -49,11 +51,11 @@ from ..transactions.precautions import Precautions
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
 from ..transactions.writes import Writes
-from . import refusals
 from .endings import HandlerResult
 lazy from ..core.wording import spell_duration
 lazy from ..internals.django.proofs import prove_names
 lazy from ..internals.generators import close_generators
+lazy from ..storage.dialects import Now
 lazy from . import renewal
 
 logger = logging.getLogger("django_idempotency")
@@ -354,10 +356,10 @@ class Claim:
         except BaseException as error:
             self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
             raised = outcome_of(error)
-            if isinstance(error, SilentTooLong) and self.is_outermost and refusals.is_worth_a_retry(self):
-                raise refusals.annotate(self, TransactionConflict()) from error
+            if isinstance(error, SilentTooLong) and self.is_outermost and self._is_worth_a_retry():
+                raise self.annotate(TransactionConflict()) from error
             if isinstance(error, IdempotencyError):
-                refusals.annotate(self, error)
+                self.annotate(error)
             raise
         finally:
             self.is_over = True
@@ -375,6 +377,23 @@ class Claim:
                     self._reporter.report_end(failure)
             for call in self.after_end:
                 call()
+
+    def _is_worth_a_retry(self) -> bool:
+        """After ``SilentTooLong``, a retry helps only if another attempt has the key now, or the database is down."""
+        alias = self.store.alias
+        kept = IdempotencyKey.objects.using(alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
+        try:
+            return repeat_if_broken(connections[alias], kept.exists)
+        except DatabaseFailure, TransactionConflict:
+            return True
+
+    def annotate(self, refusal: IdempotencyError) -> IdempotencyError:
+        """Add the record's id to ``refusal``, and advise against a retry if no key protects the request."""
+        refusal.record_id = self.row.id
+        if isinstance(refusal, OutcomeUnknown | LeaseLost) and self.row.scope.startswith(f"{WITHOUT_KEY} "):
+            # A sweeper may finish this operation, and a retry would begin another one.
+            refusal.detail, refusal.retry_after = "Do not repeat the request unless you know that it has failed.", None
+        return refusal
 
     def seal(self, response: RecordedResponse, *, durable: bool) -> None:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.

@@ -9,11 +9,8 @@ from typing import Any
 
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, InProgress, LeaseLost, OutcomeUnknown, SilentTooLong, TransactionConflict
+from ..core.errors import InProgress, SilentTooLong, TransactionConflict
 from ..core.request_outcomes import RequestOutcome
-from ..core.scope import WITHOUT_KEY
-from ..models import IdempotencyKey
-from ..transactions.broken_connections import repeat_if_broken
 from ..transactions.errors import (
     find_first_failure,
     is_in_broken_transaction,
@@ -21,9 +18,8 @@ from ..transactions.errors import (
     may_hide_outage,
     transient_cause,
 )
+from .base import Claim
 lazy from ..core.wording import spell_duration
-lazy from ..storage.dialects import Now
-lazy from .base import Claim
 
 logger = logging.getLogger("django_idempotency")
 
@@ -80,22 +76,3 @@ def is_raw_driver_error(claim: Claim, error: BaseException | None) -> bool:
     """Return whether ``error`` is a database error that Django has not wrapped, as from psycopg's ``copy()``."""
     connection: Any = connections[claim.store.alias]
     return isinstance(error, connection.Database.Error)
-
-
-def is_worth_a_retry(claim: Claim) -> bool:
-    """After ``SilentTooLong``, a retry helps only if another attempt has the key now, or the database is down."""
-    alias = claim.store.alias
-    kept = IdempotencyKey.objects.using(alias).filter(pk=claim.row.id).exclude(expires_at__lte=Now())
-    try:
-        return repeat_if_broken(connections[alias], kept.exists)
-    except DatabaseFailure, TransactionConflict:
-        return True
-
-
-def annotate(claim: Claim, refusal: IdempotencyError) -> IdempotencyError:
-    """Add the record's id to ``refusal``, and advise against a retry if no key protects the request."""
-    refusal.record_id = claim.row.id
-    if isinstance(refusal, OutcomeUnknown | LeaseLost) and claim.row.scope.startswith(f"{WITHOUT_KEY} "):
-        # A sweeper may finish this operation, and a retry would begin another one.
-        refusal.detail, refusal.retry_after = "Do not repeat the request unless you know that it has failed.", None
-    return refusal

@@ -497,7 +497,7 @@ class PhasedClaim(Claim):
         if self.sealed is not None and fails_whole_request(error):
             # The operation has charged the card, and the view then called a @once function that raised a 503. That
             # error would tell the client that nothing was saved, and invite a retry even without a key. So replace it.
-            raise refusals.annotate(self, OutcomeUnknown()) from error
+            raise self.annotate(OutcomeUnknown()) from error
 
     def _end_with_result(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response that the operation has sealed, or None if no operation has begun.
