@@ -488,7 +488,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         response = unpack_by_operation(response, attempt.policy)
     is_of_operation = record.mode is IdempotencyMode.PHASED and not corrections.is_provisional(record)
     has_messages = MESSAGES in dict(response.headers)
-    is_late = has_messages and attempt.store.is_sealed_for(record.id, _DOUBLE_CLICK_SECONDS)
+    is_late = has_messages and not attempt.store.is_sealed_within(record, _DOUBLE_CLICK_SECONDS)
     return Replay(response, is_of_operation, is_late)
 
 

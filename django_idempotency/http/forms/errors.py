@@ -23,7 +23,7 @@ class FormErrors(Enum):
 
     NONE = auto()
     SOME = auto()
-    """The view may have saved the others."""
+    """The view may have saved the others, or the other rows of an uploaded file whose rows it checks by a form."""
     ALL = auto()
 
 

@@ -3,6 +3,7 @@
 Patterns find the few tags that matter, because ``html.parser`` would take longer than most views, and cannot edit.
 """
 
+import json
 import re
 from collections.abc import Collection
 from copy import copy
@@ -19,17 +20,17 @@ from ...keys import FORM_FIELD
 
 # The rest of a tag after its name. A value in quotes may contain ">", as in x-show="count > 0".
 _REST = rb"""(?:=\s*"[^"]*"|=\s*'[^']*'|[^>])*+>"""
-_ATTRIBUTE = re.compile(rb"""\s*([^\s=/<>]+)\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]*))""")
+_ATTRIBUTE = re.compile(rb"""\s*([^\s=/<>]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]*)))?""")
 
 _TAG = re.compile(rb"<\w%b" % _REST)
 _FORM = re.compile(rb"(<form\b%b).*?(?:</form|\Z)" % _REST, re.IGNORECASE | re.DOTALL)
 _INPUT = re.compile(rb"<input\s%b" % _REST, re.IGNORECASE)
 _FIELD = re.compile(rb"(<input\s%b)|(<textarea\s%b).*?(?=</textarea|\Z)" % (_REST, _REST), re.IGNORECASE | re.DOTALL)
 
-_ADDRESSES = frozenset({"action", "formaction", "hx-post", "hx-put", "hx-patch"})
+_ADDRESS = re.compile(r"(form)?action|(data-)?hx-(post|put|patch)")  # The data-action of Stimulus is no address.
 
 _NOT_TYPED = frozenset({"hidden", "checkbox", "radio", "submit", "button", "image", "reset"})
-"""The customer could not fill these in again. A preview, for one, hands the card to the order in a hidden field."""
+"""The customer could not type these again, nor a read-only field. A preview hands the card to the order in such."""
 
 
 def has_key_field(html: bytes) -> bool:
@@ -55,23 +56,24 @@ def _may_post_to(path: str, form: re.Match[bytes]) -> bool:
         return True  # A form without an address posts to that of its page.
     addresses = [address for tag in _TAG.findall(form[0]) for address in _list_addresses(tag)]  # Buttons have them too.
     try:
-        return path in (unquote(urlsplit(urljoin(quote(path), address)).path) for address in addresses)
+        targets = [urlsplit(urljoin(quote(path), address)) for address in addresses]
     except ValueError:
         return True
+    return any(unquote(target.path) == path or target.scheme == "javascript" for target in targets)
 
 
 def _list_addresses(tag: bytes) -> list[str]:
-    return [value for name, value in _read_attributes(tag).items() if name.removeprefix("data-") in _ADDRESSES]
+    return [value for name, value in _read_attributes(tag).items() if _ADDRESS.fullmatch(name)]
 
 
 def empty_secrets(request: HttpRequest, response: HttpResponseBase) -> HttpResponseBase:
-    """Return the response, or a copy of it whose fields do not repeat the secrets that the request has sent.
+    """Return the page, or a copy of it whose fields do not repeat the secrets that the request has sent.
 
     Fields are chosen by name. A search for the values would also change a price that happens to equal a PIN.
     """
-    if not (isinstance(response, HttpResponse) and "html" in response.get("Content-Type", "")):
-        return response
     sent = _list_sent_names(request)
+    if not (sent and isinstance(response, HttpResponse)):
+        return response
     marked = getattr(request, "sensitive_post_parameters", ())
     marked = sent if marked == "__ALL__" else marked
 
@@ -93,13 +95,19 @@ def _list_sent_names(request: HttpRequest) -> set[str]:
     """Return the names of the fields that have a value, as far as something has read them."""
     if form := parsed_form(request):
         return {name for name, values in form.lists() if any(values)}
-    body = kept_body(request) if request.content_type == FORM else None  # Django parses no PATCH, so the view has.
-    return {name for name, _ in parse_qsl(force_str(body or "", errors="replace"))}
+    body = force_str(kept_body(request) or "", errors="replace")
+    if request.content_type == FORM:  # Django parses no PATCH, so the view has.
+        return {name for name, _ in parse_qsl(body)}
+    try:
+        fields = json.loads(body)  # An extension of htmx sends a form as JSON.
+    except ValueError, RecursionError:
+        return set()
+    return {name for name, value in fields.items() if value} if isinstance(fields, dict) else set()
 
 
 def _repeats_secret(field: dict[str, str], sent: Collection[str], marked: Collection[str]) -> bool:
     name, kind = field.get("name", ""), field.get("type", "").lower()
-    if name not in sent or kind in _NOT_TYPED:
+    if name not in sent or kind in _NOT_TYPED or "readonly" in field:
         return False
     parts = name.split("-")  # A form's prefix, and the number of a formset's row, come before the field's own name.
     is_named_like_secret = any(is_secret("-".join(parts[start:])) for start in range(len(parts)))

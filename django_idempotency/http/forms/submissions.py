@@ -20,7 +20,7 @@ class Submission:
 
     special_key = SpecialKey.SINGLE_USE
 
-    page_if_idle: IdlePage | None = None
+    _page_if_idle: IdlePage | None = None
     """What the response is if the view turns out to have written nothing. None if the usual rules apply."""
 
     def __init__(self, request: HttpRequest, claim: Claim, session: SessionKeeper | None) -> None:
@@ -37,7 +37,7 @@ class Submission:
         :param status: that of the view, before a middleware has changed it.
         :param is_rejection: the page tells the customer that her input was not accepted, or only in part.
         """
-        self.page_if_idle = self._classify_idle_page(status)
+        self._page_if_idle = self._classify_idle_page(status)
         if is_rejection and isinstance(page, HttpResponse) and self._replaces_key(page):
             self.special_key = SpecialKey.REPLACED
             self._notes_on_keys = [(NEW_KEY, key) for key in find_own_keys(page.content, self._request.path)]
@@ -60,9 +60,14 @@ class Submission:
         is_validation = status in (204, 422) and "HTTP_PRECOGNITION" in self._request.META
         return IdlePage.FORM if status == 200 or is_validation else None
 
+    @property
+    def may_be_idle(self) -> bool:
+        """Whether the status allows an *idle* page, such as a preview, whose view has written nothing."""
+        return self._page_if_idle is not None
+
     def find_idle_page(self) -> IdlePage | None:
-        """Return ``page_if_idle``, unless the view has changed the session. A stream may do so while it is recorded."""
-        return None if self.page_if_idle is None or self._has_changed_session() else self.page_if_idle
+        """Return None also if the view has changed the session. The claim looks for other writes itself."""
+        return self._page_if_idle if self.may_be_idle and not self._has_changed_session() else None
 
     def _has_changed_session(self) -> bool:
         return self._session is not None and self._session.is_changed_by_view()

@@ -95,6 +95,25 @@ def test_late_clicks_at_the_same_time_run_once(shop, click, mode, is_still_sold_
 
 
 @wide
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")
+def test_a_late_click_does_not_get_sold_out_once_its_twin_has_ordered(shop, click, monkeypatch):
+    def let_twin_order(record, claim):
+        monkeypatch.setattr(corrections, "list_repeatable", list_repeatable)
+        with Crowd(1) as crowd:
+            crowd.start(lambda: click("right")).result()
+        return list_repeatable(record, claim)
+
+    shop.add()
+    shop.is_sold_out = True
+    click("right")
+    shop.is_sold_out = False
+    let_seconds_pass(3600)
+    list_repeatable = corrections.list_repeatable
+    monkeypatch.setattr(corrections, "list_repeatable", let_twin_order)
+    assert (click("right").status_code, rows()) == (302, 1)
+
+
+@wide
 def test_sold_out_stays_in_at_most_once_mode(shop, click):
     shop.add("at_most_once")
     shop.is_sold_out = True
@@ -111,6 +130,8 @@ def test_a_page_that_can_try_again_keeps_its_new_key(shop, click, templates, cas
         form_with_key(),
         form_with_key('action=""'),
         form_with_key('action="?again"'),
+        form_with_key('data-action="submit->form#disable"'),
+        form_with_key('action="javascript:void(0)"'),
         form_with_key("ACTION=../things/"),
         form_with_key('x-show="a > b" action="https://testserver/things/"'),
         form_with_key('action="/elsewhere/" data-hx-post="/things/"'),

@@ -1,6 +1,8 @@
 """A recorded page does not repeat the secrets that were typed into its form."""
 
+import json
 from io import StringIO
+from urllib.parse import urlencode
 
 import pytest
 from django import forms
@@ -89,10 +91,11 @@ def test_each_kind_of_secret_is_emptied(replay, case):
 def test_the_rest_of_a_page_stays(replay, case):
     for fields, page in [
         ({"cvc": "737"}, '<input type="hidden" name="cvc" value="737">'),  # A preview hands it on to the order.
+        ({"cvc": "737"}, '<input readonly name="cvc" value="737">'),
         ({"pin": "on"}, '<input type="checkbox" name="pin" value="on"><input type="radio" name="pin" value="on">'),
         ({"pin": "1"}, '<select name="pin"><option value="1" selected></select>'),
         ({"pin": "1250"}, '<input name="amount" value="1250"> for 1250'),
-        ({"pin": ""}, '<input name="pin" value="made by the server" readonly>'),
+        ({"pin": ""}, '<input name="pin" value="made by the server">'),
         ({"cvc_check": "x"}, '<input name="cvc_check" value="x">'),
     ]:
         with case(page):
@@ -112,13 +115,17 @@ def test_a_response_that_is_no_page_stays(replay):
 
 
 @wide
-def test_the_secret_of_a_patch_is_emptied(site):
-    @idempotent_view(key=from_form)
+@pytest.mark.parametrize(
+    ("content_type", "encode", "parse"),
+    [("application/x-www-form-urlencoded", urlencode, QueryDict), ("application/json", json.dumps, json.loads)],
+)
+def test_the_secret_of_a_body_that_the_view_parses_is_emptied(site, content_type, encode, parse):
+    @idempotent_view(key=from_form, endpoint="change")
     def change(request):
-        return HttpResponse(f'<input name="pin" value="{QueryDict(request.body)["pin"]}">')
+        return HttpResponse(f'<input name="pin" value="{parse(request.body)["pin"]}">')
 
     site.add(change)
-    body, content_type = f"_idempotency_key={FIRST_KEY}&pin=1234", "application/x-www-form-urlencoded"
+    body = encode({"_idempotency_key": FIRST_KEY, "pin": "1234"})
     pages = [site.client("ann").patch("/things/", body, content_type).text for _ in range(2)]
     assert pages == ['<input name="pin" value="1234">', '<input name="pin">']
 
