@@ -4,11 +4,12 @@ A refusal keeps the writes of its view, such as the count of wrong PINs, and its
 not look like one: ``raise GatewayDown from ConnectionError`` would commit a debit without its credit.
 """
 
+import json
 import sys
 from collections.abc import Iterator
 from functools import cache
 from pathlib import PurePath
-lazy from importlib.metadata import distributions
+lazy from importlib.metadata import Distribution, distributions
 
 from django.conf import settings
 from django.core.exceptions import ObjectDoesNotExist
@@ -47,23 +48,31 @@ def _is_of_project(cls: type[BaseException], view: str) -> bool:
     file = getattr(sys.modules.get(cls.__module__), "__file__", None)
     if file is None or package in sys.stdlib_module_names:
         return False
-    if installed := _list_files_installed_with(cls.__module__, PurePath(file)):
-        path = urlconf.replace(".", "/")  # The module may not be imported yet, if a middleware chooses another URLconf.
-        return f"{path}.py" in installed or f"{path}/__init__.py" in installed
-    return {"site-packages", "dist-packages"}.isdisjoint(PurePath(file).parts)  # Debian's packages have no RECORD.
+    return _is_file_of_project(cls.__module__, PurePath(file), urlconf)
 
 
 @cache
-def _list_files_installed_with(module: str, file: PurePath) -> set[str]:
-    """Return the files in the ``RECORD`` that lists this one. That of an editable installation lists no sources."""
+def _is_file_of_project(module: str, file: PurePath, urlconf: str) -> bool:
+    """Go by the distribution whose ``RECORD`` lists the file. That of an editable installation lists no sources."""
     depth = len(module.split(".")) + (file.stem == "__init__")
     root, listed = PurePath(*file.parts[:-depth]), "/".join(file.parts[-depth:])
+    urls = urlconf.replace(".", "/")  # The module may not be imported yet, if a middleware chooses another URLconf.
     for distribution in distributions(path=[str(root)]):
         # Distribution.files is much slower, because it looks for each file on the disk.
         files = {line.partition(",")[0] for line in (distribution.read_text("RECORD") or "").splitlines()}
         if listed in files:
-            return files
-    return set()
+            return f"{urls}.py" in files or f"{urls}/__init__.py" in files or _is_from_folder(distribution)
+    return {"site-packages", "dist-packages"}.isdisjoint(file.parts)  # Debian's packages have no RECORD.
+
+
+def _is_from_folder(distribution: Distribution) -> bool:
+    """Return whether it was installed from a folder of sources, as a member of a uv workspace is.
+
+    A wheel's file or a Git URL does not count, because libraries are installed from those too. conda builds each
+    library from a folder.
+    """
+    is_of_conda = (distribution.read_text("INSTALLER") or "").strip() == "conda"
+    return not is_of_conda and "dir_info" in json.loads(distribution.read_text("direct_url.json") or "{}")
 
 
 def _package_of(dotted_path: str) -> str:

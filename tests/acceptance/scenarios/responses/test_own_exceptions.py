@@ -247,3 +247,45 @@ def test_an_installed_package_is_the_project_if_it_has_the_view_or_the_urls(
     monkeypatch.setitem(sys.modules, module.__name__, module)
     settings.ROOT_URLCONF = urlconf
     assert is_own_refusal(type("Blocked", (Exception,), {"__module__": module.__name__})(), view) is is_own
+
+
+FOLDER = '{"url": "file:///srv/shop/pins", "dir_info": {}}'
+
+
+@pytest.mark.parametrize(
+    ("installer", "origin", "base", "guesses"),
+    [
+        ("uv", FOLDER, "Exception", 1),
+        ("conda", FOLDER, "Exception", 0),
+        ("uv", '{"url": "file:///wheels/pins-1-py3-none-any.whl", "archive_info": {}}', "Exception", 0),
+        ("uv", '{"url": "https://example.com/pins", "vcs_info": {"vcs": "git", "commit_id": "1"}}', "Exception", 0),
+        ("uv", None, "Exception", 0),
+        ("uv", None, "PermissionDenied", 1),
+    ],
+    ids=["folder", "conda", "wheel", "git", "index", "PermissionDenied"],
+)
+def test_an_installed_refusal_keeps_the_count_if_it_is_from_a_folder_or_denies_permission(
+    site, committed, tmp_path, monkeypatch, installer, origin, base, guesses
+):
+    root = tmp_path / "site-packages"
+    (metadata := root / "pins-1.dist-info").mkdir(parents=True)
+    (root / "pins.py").write_text(f"from django.core.exceptions import PermissionDenied\nclass Wrong({base}): ...")
+    (metadata / "RECORD").write_text("pins.py,,\n")
+    (metadata / "INSTALLER").write_text(f"{installer}\n")
+    if origin:
+        (metadata / "direct_url.json").write_text(origin)
+    pins = ModuleType("pins")
+    pins.__file__ = str(root / "pins.py")
+    exec((root / "pins.py").read_text(), vars(pins))
+    monkeypatch.setitem(sys.modules, "pins", pins)
+    view = function(count_and_raise(pins.Wrong()), {})
+
+    @wraps(view)
+    def answering(request):
+        try:
+            return view(request)
+        except pins.Wrong:
+            return JsonResponse({}, status=403)
+
+    site.add(answering)
+    assert (site.send().status_code, rows()) == (403, guesses)

@@ -1,6 +1,7 @@
 """A project has the same exceptions of its own in a checkout and as a wheel. Those of a library are not among them."""
 
 import os
+import shutil
 import subprocess
 import sys
 
@@ -61,6 +62,8 @@ for kind in "guess", "outage":
     print(kind, Group.objects.filter(name__startswith=kind).count())
 """
 
+BUILD_SYSTEM = "[build-system]\nrequires = ['hatchling']\nbuild-backend = 'hatchling.build'"
+
 SOURCES = {
     "shop": {
         "shop/__init__.py": "",
@@ -102,4 +105,16 @@ def test_each_wrong_pin_is_counted_and_no_outage_keeps_a_debit(built, tmp_path, 
     offline = ["--no-deps", "--no-index", "--disable-pip-version-check"]
     run("-m", "pip", "install", *offline, "--target", tmp_path / target, *wheels)
     path = os.pathsep.join(map(str, [tmp_path / target, built / "shop", ROOT]))
+    assert run("-c", VISIT, cwd=tmp_path, env=os.environ | {"PYTHONPATH": path}) == "guess 5\noutage 0\n"
+
+
+def test_the_refusal_of_a_member_that_is_installed_from_its_folder_is_counted(built, tmp_path):
+    """The project's URLs are in a checkout, so only the origin of ``common`` shows that it belongs to the project."""
+    checkout, member = shutil.copytree(built / "shop", tmp_path / "shop"), tmp_path / "member"
+    member.mkdir()
+    shutil.move(checkout / "common", member)
+    (member / "pyproject.toml").write_text("[project]\nname = 'common'\nversion = '1'\n" + BUILD_SYSTEM)
+    offline = ["--no-deps", "--no-index", "--no-build-isolation", "--disable-pip-version-check"]
+    run("-m", "pip", "install", *offline, "--target", tmp_path / "site-packages", member, *built.glob("dist/gateway-*"))
+    path = os.pathsep.join(map(str, [tmp_path / "site-packages", checkout, ROOT]))
     assert run("-c", VISIT, cwd=tmp_path, env=os.environ | {"PYTHONPATH": path}) == "guess 5\noutage 0\n"
