@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 @pytest.fixture
-def api(monkeypatch):
+def controller(monkeypatch):
     monkeypatch.setattr("django_idempotency.http.validation._named_views", {})
 
     @api_controller("/shop", auto_import=False)
@@ -35,8 +35,13 @@ def api(monkeypatch):
         @http_post("/logout")
         def log_out(self): ...
 
+    return Shop
+
+
+@pytest.fixture
+def api(controller):
     api = NinjaExtraAPI(auth=django_auth, urls_namespace="tested")
-    api.register_controllers(Shop)
+    api.register_controllers(controller)
     return api
 
 
@@ -51,6 +56,16 @@ def find_reported(site, api):
 def test_an_error_names_each_route_that_writes_and_is_not_exempt(site, api, line):
     api.add_decorator(line, mode="view")
     assert find_reported(site, api) == ["cancel", "order"]
+
+
+@pytest.mark.parametrize("has_line", [True, False])
+def test_a_second_api_with_the_same_controller_does_not_hide_the_error(site, api, controller, has_line):
+    if has_line:
+        api.add_decorator(idempotent, mode="view")
+    second = NinjaExtraAPI(urls_namespace="second")
+    second.register_controllers(controller)
+    site.urlpatterns.append(path("second/", second.urls))
+    assert set(find_reported(site, api)) == ({"cancel", "order"} if has_line else set())
 
 
 def test_the_controller_of_another_package_can_be_left_out_by_its_url(site, api, settings):
