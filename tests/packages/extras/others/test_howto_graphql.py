@@ -5,11 +5,15 @@ from types import SimpleNamespace
 import graphene
 import pytest
 import strawberry
+from django.core.exceptions import ImproperlyConfigured
+from django.urls import path
+from django.views.decorators.csrf import csrf_exempt
 from graphene_django.views import GraphQLView as GrapheneView
 from strawberry.django.views import AsyncGraphQLView, GraphQLView
 
 from django_idempotency.awaiting import acall
 from django_idempotency.http import idempotent_view
+from django_idempotency.urls import protect
 from tests.acceptance.scenarios.site import effect, rows
 from tests.support.repository.recipes import run_recipe
 
@@ -97,3 +101,10 @@ def test_a_mutation_that_fails_writes_nothing_and_leaves_its_key_free(order):
 def test_the_refusal_of_a_graphql_view_names_the_way_out(view):
     with pytest.raises(TypeError, match="protect the functions that it calls by once"):
         idempotent_view(view)
+
+
+@pytest.mark.parametrize("is_decorated", [False, True])
+def test_protect_names_the_guide_and_advises_no_mixin(view, is_decorated):
+    with pytest.raises(ImproperlyConfigured, match=r"how-to/frameworks\.md") as refused:
+        protect([path("graphql/", csrf_exempt(view) if is_decorated else view)], mode="atomic")
+    assert "IdempotencyMixin" not in str(refused.value)
