@@ -5,7 +5,7 @@ So routers and receivers of signals run in the request, whose trace, user or ten
 
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -37,15 +37,23 @@ _declared: WeakKeyDictionary[Any, deque[Any]] = WeakKeyDictionary()
 
 def may_capture_before_commit(task: Task) -> bool:
     """Return ``False`` if an override of ``apply_async()`` might lock or send by itself, which no rollback undoes."""
+    methods = _find_senders(task)
+    if any(hasattr(each, "assert_called") for each in methods):  # A test's mock expects the call after the COMMIT.
+        return False
+    return bool(getattr(task, "build_before_commit", _are_of_celery(methods)))
+
+
+def _find_senders(task: Task) -> tuple[object, object]:
+    """Return the ``apply_async()`` and the ``send_task()`` through which a call of the task passes."""
     apply_async = task.apply_async
     if apply_async == getattr(task, "send_or_keep_back", None):  # IdempotentTask passes the call on to its class.
         apply_async = task.__class__.apply_async  # The task may be a proxy.
-    methods = (apply_async, task.app.send_task)
-    if any(hasattr(each, "assert_called") for each in methods):  # A test's mock expects the call after the COMMIT.
-        return False
+    return apply_async, task.app.send_task
+
+
+def _are_of_celery(methods: Iterable[object]) -> bool:
     # The wrappers of tracing packages keep the module of what they wrap.
-    is_plain = all(getattr(each, "__module__", "").startswith("celery.") for each in methods)
-    return bool(getattr(task, "build_before_commit", is_plain))
+    return all(getattr(each, "__module__", "").startswith("celery.") for each in methods)
 
 
 def capture(
@@ -57,7 +65,10 @@ def capture(
     apply_async: Callable[..., object] | None = None,
 ) -> list[Publication]:
     """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
-    recorder = celery.RecordingProducer(task)
+    # An override may open the connection of its producer, so it must not get the one that Celery's pool clones.
+    is_plain = _are_of_celery(_find_senders(task))
+    broker = celery.describe_broker(task.app) if is_plain else task.app.connection_for_write()
+    recorder = celery.RecordingProducer(task, broker)
     recorder.record(apply_async or task.apply_async, args, kwargs, options)
     return [serialize(task.app, each) for each in recorder.published]
 

@@ -64,6 +64,18 @@ def pickled_note(value):
 def debounced(): ...
 
 
+class Connecting(DjangoTask):
+    build_before_commit = True
+
+    def apply_async(self, *args, producer, **options):
+        producer.connection.connect()
+        return super().apply_async(*args, producer=producer, **options)
+
+
+@app.task(shared=False, base=Connecting)
+def connecting(): ...
+
+
 @task(takes_context=True)
 def django_note(context, text, staged_id):
     delivered.append((text, staged_id))
@@ -245,6 +257,14 @@ def test_a_message_that_cannot_be_kept_is_refused_when_staged():
     with pytest.raises(ImproperlyConfigured, match="published nothing"):
         stage(debounced)
     assert not StagedTask.objects.exists()
+
+
+def test_an_override_that_opens_its_producers_connection_leaves_that_of_the_pool_alone():
+    app.conf.task_always_eager = False
+    with transaction.atomic():
+        stage(connecting)
+        transaction.set_rollback(True)
+    assert not app.pool.connection.connected
 
 
 @pytest.mark.parametrize(("owner", "method"), [(unchecked_note, "apply_async"), (app, "send_task")])

@@ -16,6 +16,7 @@ from kombu.utils import json
 from django_idempotency.internals.celery import (
     HookedTask,
     RecordingProducer,
+    describe_broker,
     describe_entity,
     is_revoked,
     is_shutdown,
@@ -58,7 +59,7 @@ def test_the_exit_of_a_pool_after_a_signal_is_told_from_that_of_a_task(monkeypat
 def test_recording_a_message_does_not_subscribe_to_its_result(ignored, monkeypatch):
     task = bound_task(task_ignore_result=ignored)
     monkeypatch.setattr(task.app.backend, "on_task_call", lambda *_: pytest.fail("It has subscribed."))
-    recorder = RecordingProducer(task)
+    recorder = RecordingProducer(task, describe_broker(task.app))
     recorder.record(task.apply_async, (), {}, {})
     assert recorder.published[0]["headers"]["ignore_result"] is ignored
     assert not recorder.connection.connected
@@ -91,7 +92,7 @@ def test_a_queue_is_restored_with_its_arguments_and_bindings():
 def test_the_delay_for_a_quorum_queue_is_shortened_by_the_time_that_has_passed(late, left):
     queue = Queue("celery", Exchange("shop", "topic"), "shop.mail", queue_arguments={"x-queue-type": "quorum"})
     task = bound_task(broker_url="amqp://127.0.0.1", task_queues=[queue])
-    recorder = RecordingProducer(task)
+    recorder = RecordingProducer(task, describe_broker(task.app))
     recorder.record(task.apply_async, (), {}, {"countdown": 60})
     [sent] = recorder.published
     assert shorten_delay(sent["exchange"].name, sent["routing_key"], late) == calculate_routing_key(left, "shop.mail")
