@@ -47,6 +47,7 @@ class Precautions:
     def imitate_autocommit(self, writes: Writes, on_overflow: Callable[[], None]) -> None:
         """Call this before the handler, if the handler would run in autocommit without a key."""
         self._autocommit = LikeAutocommit(self._connection, writes, on_overflow)
+        self._transactions.blocks[self._connection.alias].instead_of_release = self._autocommit.settings.set_for_commit
 
     def stop_imitating(self) -> None:
         """Call this before the claim rolls back the handler's writes."""

@@ -297,9 +297,10 @@ def catch_time_out():
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="has no statement_timeout")
 class TestCaughtTimeOut:
+    @pytest.mark.parametrize("is_request_atomic", [False, True])
     @pytest.mark.parametrize("writes_again", [False, True])
     def test_the_client_may_retry_and_the_log_has_the_advice(
-        self, site, in_atomic_requests, mode, writes_again, caplog
+        self, site, in_atomic_requests, mode, writes_again, is_request_atomic, caplog
     ):
         def handle(call):
             effect()
@@ -308,6 +309,7 @@ class TestCaughtTimeOut:
                 effect()
             return Reply(201, {})
 
+        in_atomic_requests(is_request_atomic)
         site.add(viewset(Handling(handle, answers()), {"mode": mode}))
         assert (problem(site.send()), rows(), records()) == ("transaction-conflict", 0, 0)
         assert any("statement_timeout" in each and "atomic() block" in each for each in caplog.messages)

@@ -5,7 +5,7 @@ from contextlib import nullcontext, suppress
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.notices import forget_warnings
@@ -117,6 +117,21 @@ def test_a_tracer_sees_the_statements_of_the_view_and_few_savepoints(site, mode)
         assert site.send().status_code == 201
     assert [sql.split()[0] for sql in traced if "auth_group" in sql] == ["INSERT"] * 20
     assert len({sql for sql in traced if sql.startswith("SAVEPOINT")}) <= 3
+
+
+def test_a_tracer_sees_no_savepoint_of_a_block_and_an_inner_block_still_fails_alone(site, mode):
+    def handle(call):
+        with transaction.atomic():
+            traced.clear()
+            for name in ("a", "a", "b"):
+                with suppress(IntegrityError), transaction.atomic():
+                    Group.objects.create(name=name)
+            return Reply(201, [sql.split()[0] for sql in traced])
+
+    site.add(viewset(handle, {"mode": mode}))
+    with tracing_by_subclass() as traced:
+        assert site.send().json() == ["INSERT", "INSERT", "ROLLBACK", "INSERT"]
+    assert sorted(Group.objects.values_list("name", flat=True)) == ["a", "b"]
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Under an execute wrapper that adds a setting, each statement sees the settings that it sees without a key."""
 
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 import pytest
 from django.contrib.auth.models import Group
@@ -10,95 +10,22 @@ from django.db.models.expressions import RawSQL
 from example_project.payments.models import Transfer
 from tests.acceptance.scenarios.site import effect
 from tests.acceptance.scenarios.ways import Reply, viewset
+from tests.support.databases.setting_wrappers import (
+    PERSON,
+    InEachStatement,
+    InEachWrite,
+    OnceInTransaction,
+    Remembering,
+    read,
+    run,
+    write,
+)
 
 pytestmark = [
     pytest.mark.wide,
     pytest.mark.usefixtures("committed"),
     pytest.mark.skipif(connection.vendor != "postgresql", reason="SET LOCAL is PostgreSQL's"),
 ]
-
-PERSON = "coalesce(current_setting('app.person', true), '')"
-
-
-def run(sql):
-    with connection.cursor() as cursor:
-        cursor.execute(sql)
-        return cursor.fetchone()[0] if cursor.description else None
-
-
-def read():
-    return run(f"SELECT {PERSON}")
-
-
-def write():
-    return run(f"UPDATE auth_group SET name = name RETURNING {PERSON}")
-
-
-class InEachStatement:
-    """Puts its setting in front of the statement. The wrapper stays on the connection while nobody acts."""
-
-    person = ""
-
-    def __call__(self, execute, sql, params, many, context):
-        if not self.is_needed(sql):
-            return execute(sql, params, many, context)
-        result = execute(f"SELECT set_config('app.person', '{self.person}', true); {sql}", params, many, context)
-        context["cursor"].nextset()
-        return result
-
-    def is_needed(self, sql):
-        is_possible = not sql.startswith("ROLLBACK")  # A broken transaction would refuse the setting.
-        return self.person and is_possible
-
-    @contextmanager
-    def acting(self, person):
-        before, self.person = self.person, person
-        try:
-            yield
-        finally:
-            self.person = before
-
-
-class InEachWrite(InEachStatement):
-    def is_needed(self, sql):
-        return self.person and sql.startswith(("INSERT", "UPDATE"))
-
-
-class OnceInTransaction(InEachStatement):
-    """Knows nothing of savepoints, and is on the connection only while somebody acts."""
-
-    block = None
-
-    def is_needed(self, sql):
-        before, self.block = self.block, next(iter(connection.atomic_blocks), None)
-        return self.block is None or self.block is not before
-
-    @contextmanager
-    def acting(self, person):
-        wrapper = OnceInTransaction()
-        wrapper.person = person
-        with connection.execute_wrapper(wrapper):
-            yield
-
-
-class Remembering(InEachStatement):
-    """Sends a statement of its own if the person has changed, or if a rollback or a commit has undone the last one."""
-
-    known = None
-
-    def __call__(self, execute, sql, params, many, context):
-        if sql.startswith("ROLLBACK"):
-            self.known = None
-        elif "set_config" in sql:
-            pass
-        elif not connection.in_atomic_block:
-            self.known = None
-            with transaction.atomic():
-                return self(execute, sql, params, many, context)
-        elif self.known != (wanted := (connection.atomic_blocks[0], self.person)):
-            run(f"SELECT set_config('app.person', '{self.person}', true)")
-            self.known = wanted
-        return execute(sql, params, many, context)
 
 
 def plain(acting):

@@ -1,10 +1,13 @@
 """What the views of the ledger do. Each program yields what it has seen."""
 
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import pghistory
-from django.db import IntegrityError, transaction
+from django.db import IntegrityError, connection, transaction
 from django_rls_tenants import admin_context, tenant_context
+
+from tests.support.databases import random_views
 
 from .models import Invoice, Note, Tenant
 
@@ -70,3 +73,37 @@ def audit():
 
 
 PROGRAMS = (block, duplicate, context_in_block, iterator, audit)
+
+
+SEEN = """
+    ARRAY(SELECT number FROM ledger_invoice ORDER BY number),
+    coalesce(current_setting('pghistory.context_metadata', true), '')
+"""
+TENANTS = {"ann": 7, "böb": 8}
+
+
+def fetch(sql):
+    with connection.cursor() as cursor:
+        cursor.execute(sql)
+        return cursor.fetchone()
+
+
+STATEMENTS = {
+    "read": partial(fetch, f"SELECT {SEEN}"),
+    "write": partial(fetch, f"INSERT INTO ledger_note (text) VALUES ('') RETURNING {SEEN}"),
+    "fail": partial(fetch, "INSERT INTO ledger_note (text) VALUES (NULL)"),
+}
+
+
+@contextmanager
+def acting(person):
+    """Without a person, the tenant stays, and nobody new is audited."""
+    with ExitStack() as stack:
+        if person:
+            stack.enter_context(tenant_context(TENANTS[person]))
+            stack.enter_context(pghistory.context(user=person))
+        yield
+
+
+def play_randomly(steps):
+    return random_views.play(steps, acting, STATEMENTS)

@@ -1,7 +1,14 @@
-"""Print what each program of the ledger gives without a key, and in each mode with one."""
+"""Print what each program of the ledger gives without a key, and in each mode with one.
+
+The argument is a number of random views, which follow under the key ``random``.
+"""
 
 import json
 import os
+import random
+import sys
+from contextlib import nullcontext
+from functools import partial
 from urllib.parse import urlsplit
 
 import django
@@ -11,6 +18,10 @@ from django.core.management import call_command
 from django.http import JsonResponse
 from django.test import Client
 from django.urls import path
+
+from tests.support.databases.random_views import draw_steps
+
+MODES = (None, "atomic", "leased", "at_most_once")
 
 urlpatterns = []
 
@@ -42,17 +53,28 @@ def set_up():
     apps.get_model("pghistory.Context").install_pgh_attach_context_func()  # as its migrations do
 
 
-def play(program, mode):
+def play(name, program, mode, around=nullcontext):
+    """:param around: is entered before the claim, as a middleware would do."""
     from django_idempotency.http import idempotent_view
 
-    name = f"{program.__name__}-{mode}"
+    name = f"{name}-{mode}"
 
     @idempotent_view(endpoint=name, scope=lambda request: "shop", mode=mode or "atomic")
     def view(request):
         return JsonResponse([*program()], safe=False)
 
     urlpatterns.append(path(name, view))
-    return Client().post(f"/{name}", headers={"Idempotency-Key": "one"} if mode else {}).json()
+    with around():
+        return Client().post(f"/{name}", headers={"Idempotency-Key": "one"} if mode else {}).json()
+
+
+def play_random_view(seed):
+    from .programs import acting, play_randomly
+
+    dice = random.Random(seed)
+    around = partial(acting, dice.choice(["ann", "ann", ""]))
+    program = partial(play_randomly, draw_steps(dice))
+    return [play(f"random-{seed}", program, mode, around) for mode in MODES]
 
 
 def main():
@@ -60,8 +82,8 @@ def main():
     from .programs import PROGRAMS, add_invoices
 
     add_invoices()
-    modes = (None, "atomic", "leased", "at_most_once")
-    print(json.dumps({program.__name__: [play(program, mode) for mode in modes] for program in PROGRAMS}))
+    played = {each.__name__: [play(each.__name__, each, mode) for mode in MODES] for each in PROGRAMS}
+    print(json.dumps(played | {"random": [play_random_view(seed) for seed in range(int(sys.argv[1]))]}))
 
 
 if __name__ == "__main__":
