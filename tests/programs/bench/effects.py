@@ -100,6 +100,14 @@ class ManyWritesInBlock(ManyWrites):
             return super().post(request)
 
 
+class ManyWritesInContext(ManyWrites):
+    def post(self, request: Request) -> HttpResponseBase:
+        import pghistory
+
+        with pghistory.context(reason="payment"):
+            return super().post(request)
+
+
 class Reading(TwoWrites):
     def get(self, request: Request) -> HttpResponseBase:
         return Response({"currencies": ["EUR"]})

@@ -65,6 +65,7 @@ ROWS = {
     "many-query-log": replace(_WRITES, label="21 writes under the query log", tool="query-log"),
     "many-wrapper": replace(_WRITES, label="21 writes under an execute wrapper", tool="wrapper"),
     "many-pghistory": replace(_WRITES, label="21 writes under pghistory", tool="pghistory"),
+    "many-in-context": Row("21 writes in the view's own `pghistory.context()`", "ManyWritesInContext"),
     "many-in-block-pghistory": Row("21 writes in a block under pghistory", "ManyWritesInBlock", tool="pghistory"),
     "prices": _PRICES,
     "prices-opentelemetry": replace(_PRICES, label="that price list under OpenTelemetry", tool="opentelemetry"),
