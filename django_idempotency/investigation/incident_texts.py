@@ -90,7 +90,7 @@ def name_columns() -> list[str]:
         pgettext("idempotency", "due"),
         _("to decide"),
         pgettext("idempotency", "oldest"),
-        _("last chance to resend"),
+        _("sweeper may resend"),
     ]
 
 
@@ -111,6 +111,4 @@ def describe_group(group: UnfinishedGroup) -> list[str]:
 def _describe_deadline(left: timedelta | None) -> str:
     if left is None:
         return "-"
-    if left <= timedelta(0):
-        return _("%s ago") % format_duration(-left)
-    return _("in %s") % format_duration(left)
+    return _("for %s more") % format_duration(left) if left > timedelta(0) else _("no longer")

@@ -4,12 +4,12 @@ from contextlib import suppress
 
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
-from ..core.headers import DECLINED, FORM_ERRORS, GIVEN_UP, NOT_DECLINED
+from ..core.headers import DECLINED, FORM_ERRORS, GIVEN_UP, NOT_DECLINED, PROVISIONAL
 from ..models import IdempotencyKey
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
 
-REFUSALS = range(400, 500)
+_REFUSALS = range(400, 500)
 ERRORS = 500
 """The first status of an error. The status of a released request is higher."""
 
@@ -33,7 +33,7 @@ def was_refused(key: IdempotencyKey) -> bool:
     """Return whether the request was refused, declined or given up."""
     if key.response_status == 409:  # Inertia redirects with that status.
         return all(name.lower() != "x-inertia-location" for name, _value in read_headers(key))
-    return key.response_status in REFUSALS or was_declined(key)
+    return key.response_status in _REFUSALS or was_declined(key)
 
 
 def was_declined(key: IdempotencyKey) -> bool:
@@ -59,17 +59,18 @@ def read_headers(key: IdempotencyKey) -> list[tuple[str, str]]:
 
 
 def describe_answer(key: IdempotencyKey) -> str:
-    """Return ``declined (302)`` for a record that has a response. Its notes may say more than its status."""
-    status = key.response_status or 0
-    if FORM_ERRORS in read_headers(key):
+    """Return ``declined (402)`` for a record that has a response. A form's status says nothing, so it is left out."""
+    status, headers = key.response_status or 0, read_headers(key)
+    if FORM_ERRORS in headers:
         return _("form shown again with errors")
+    if PROVISIONAL in headers:
+        return _("page shown, nothing saved")
     if was_declined(key):
-        words = _("given up") if GIVEN_UP in dict(read_headers(key)) else _WORDS[402]
-    elif is_for_browser(key) and not was_refused(key) and not has_no_answer(key):
-        words = _("not declined") if NOT_DECLINED in read_headers(key) else _WORDS[300]
-    else:
-        return describe_status(status)
-    return f"{words} ({status})"
+        words = _("given up") if GIVEN_UP in dict(headers) else str(_WORDS[402])
+        return f"{words} (402)" if status == 402 else words
+    if is_for_browser(key) and not was_refused(key) and not has_no_answer(key):
+        return _("no decline reported; check whether it went through") if NOT_DECLINED in headers else str(_WORDS[300])
+    return describe_status(status)
 
 
 def describe_status(status: int) -> str:

@@ -1,6 +1,6 @@
 """What the admin and the commands say about a task that waits for a person."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from uuid import UUID
 
@@ -60,7 +60,7 @@ def _find_queue(task: StagedTask) -> str | None:
 
 
 def name_task(task: StagedTask) -> str:
-    """Return ``user 5: send_invoice``, with the task's id."""
+    """Return ``user 5: send_invoice``, with the task's id. The admin's history keeps it, so it has no user's name."""
     caller = describe_caller(IdempotencyKey(scope=task.scope or ""))
     return f"{caller}: {task}" if caller else str(task)
 
@@ -72,17 +72,23 @@ def find_own_record(task: StagedTask, records: Mapping[UUID, IdempotencyKey]) ->
     return record if record is not None and record.claimed_at <= task.staged_at + _CLOCKS_DIFFER else None
 
 
-def describe_origin(task: StagedTask, record: IdempotencyKey | None, *, may_name_caller: bool = True) -> str:
+def describe_origin(
+    task: StagedTask,
+    record: IdempotencyKey | None,
+    name_caller: Callable[[IdempotencyKey], str] = describe_caller,
+    *,
+    may_name_caller: bool = True,
+) -> str:
     """Say which request has started the task.
 
     :param record: what ``find_own_record`` has returned.
     :param may_name_caller: whether the reader may see the caller and the endpoint without that record.
     """
     if record is not None:
-        return describe_for_list(record, format_exact_time(record.claimed_at))
+        return describe_for_list(record, name_caller(record), format_exact_time(record.claimed_at))
     if task.record_id is None:
         return pgettext("idempotency", "unknown")
     if task.scope and may_name_caller:
-        # In the words of a record, which shorten a credential.
-        return _("%s; its record is gone") % describe_for_list(IdempotencyKey(scope=task.scope))
+        gone = IdempotencyKey(scope=task.scope)  # The words for a record shorten a credential.
+        return _("%s; its record is gone") % describe_for_list(gone, name_caller(gone))
     return _("record not found; it may have expired")

@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "{{ $value }} tasks of {{ $labels.database }} are given up, and wait for a person"
           description: >-
-            Find out whether each has run. Then choose "Send again" or "It is done" under "Unsent tasks" in the admin.
+            Find out whether each has run. Then send it again or delete it under "Unsent tasks" in the admin.
             `manage.py idempotency resume --task --dry-run` lists them too.
           why: One is enough. No sweeper sends it. `status` and the check W073 report the same.
           runbook_url: https://docs.example.com/how-to/runbook.html#a-task-that-is-given-up

@@ -13,7 +13,7 @@ def find_unpaid_orders(age: timedelta = timedelta(hours=1)) -> Any:
     Cancel the order, or add a source for another payment.
 
     Otherwise no worker runs, or the capture fails. Remove the cause, and call ``stage(recheck, source.reference)``
-    before the hold expires. If a ``capture`` was given up, choose "It is done" for it in the admin afterwards.
+    before the hold expires. If a ``capture`` was given up, delete its task in the admin afterwards.
     """
     unpaid = Order.objects.filter(sources__source_type__name=STRIPE).exclude(sources__amount_debited__gt=0)
     return unpaid.filter(date_placed__lt=timezone.now() - age).exclude(status=CANCELED)

@@ -13,6 +13,9 @@ PAY, REFUND, EXPORT = (
 APP = "/admin/django_idempotency/"
 LIST = f"{APP}idempotencykey/"
 PAGE = f"{LIST}dashboard/"
+OTHERS = "[aria-labelledby=timeline] tbody tr:not([aria-current])"
+"""The rows of a record's timeline, except its own."""
+
 SCREENSHOTS = Path(__file__).resolve().parents[3] / "docs/_static"
 
 

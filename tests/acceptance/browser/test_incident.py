@@ -28,7 +28,12 @@ def test_the_dashboard_names_the_bank_shows_the_backlog_and_leads_to_its_keys(br
     assert browser.one("#attention").text.startswith("508 requests are waiting for bank, the oldest for 1")
     assert re.fullmatch(r"The backlog has shrunk from \S+ to \S+ in about \d min\.", browser.one("#trend").text)
     operation, system, _cause, *figures = [cell.text for cell in browser.all("#groups tbody tr:first-child > *")]
-    assert (operation, system, figures[:3], figures[-1]) == ("incident.pay", "bank", ["508", "499", "0"], "in 5 h")
+    assert (operation, system, figures[:3], figures[-1]) == (
+        "incident.pay",
+        "bank",
+        ["508", "499", "0"],
+        "for 5 h more",
+    )
     assert [bars.size["height"] > 20 for bars in browser.all("#backlog .bars")] == [True, True]
     browser.follow(browser.one("#groups tbody tr:first-child a"))
     assert "508" in browser.one(".paginator").text

@@ -73,7 +73,7 @@ def test_the_form_asks_again_for_a_result_that_violates_a_constraint(keys, brows
     fill_in(browser, result='{"id": "ch_taken"}', reason="Seen at the bank.")
     sentence, _, details = submit(browser).partition(". ")
     assert ("was taken back" in sentence, "Violation" in sentence) == (True, False)
-    assert "UniqueViolation was raised in op.finish" in details
+    assert ("enter a corrected one" in details, "developer: UniqueViolation was raised" in details) == (True, True)
     browser.picture(tmp_path / "again.png", height=1000)
     assert browser.one("[name=result]").get_attribute("value") == '{"id": "ch_taken"}'
     assert keys["mistyped"].pk in ids_in_review()
@@ -89,7 +89,9 @@ def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_r
     pass_preview(browser)
     browser.look(tmp_path, "preview")
     shown = browser.one(".idempotency-preview").text
-    assert all(each in shown for each in ("402 Payment Required", '"amount": 2400', "<b>Ann</b>", "didn't go through"))
+    assert all(
+        each in shown for each in ("402 Payment Required", '"amount": 2400', "<b>Ann</b>", "attempt was declined")
+    )
     assert re.search(r"gets this answer until \w+\.? \d+, \d{4}", shown)
     assert browser.barriers(".idempotency-decision") == []
     assert now(key).state == "in_flight"
@@ -98,14 +100,14 @@ def test_an_answer_is_shown_before_it_is_stored_and_a_second_one_is_refused_in_r
     assert browser.one("[name=reason]").get_attribute("value") == "Seen at\nthe bank."
     fill_in(browser, status="201", body='{"amount": 4200}')
     pass_preview(browser)
-    promised = browser.one(".tell").text
+    promised = browser.one(".idempotency-answer").text
     first_tab = browser.driver.current_window_handle
     browser.driver.switch_to.new_window("tab")
     try:
         browser.open(f"{LIST}{key.pk}/resolve/")
         fill_in(browser, status="201", body='{"amount": 4201}', reason="Seen at\nthe bank.")
         assert "The answer is recorded" in submit(browser)
-        assert browser.one(".tell").text == promised
+        assert browser.one(".idempotency-answer").text == promised
     finally:
         browser.driver.close()
         browser.driver.switch_to.window(first_tab)
@@ -126,7 +128,10 @@ def test_a_result_is_shown_before_it_is_booked_and_its_error_is_named(keys, brow
     browser.look(tmp_path, "result")
     assert json.loads(browser.one(".idempotency-preview pre").text) == {"charge": "ch_1"}
     assert browser.all(".idempotency-preview pre")[1].text == "id, amount"
-    assert ("was not tried" in browser.one(".idempotency-preview").text, browser.all(".tell")) == (True, [])
+    assert ("was not tried" in browser.one(".idempotency-preview").text, browser.all(".idempotency-answer")) == (
+        True,
+        [],
+    )
     assert not LogEntry.objects.filter(object_id=str(keys["refused"].pk)).exists()
     assert "“id” is missing" in submit(browser)
     browser.look(tmp_path, "error")
@@ -169,7 +174,8 @@ def test_a_double_click_on_a_decision_says_what_was_done(keys, browser, tmp_path
     fill_in(browser, **DECISIONS[slug], reason="Seen at the bank.")
     said = submit_twice(browser)
     browser.picture(tmp_path / "twice.png", height=700)
-    assert LogEntry.objects.get(object_id=str(keys[slug].pk)).change_message in said
+    assert LogEntry.objects.get(object_id=str(keys[slug].pk)).change_message.partition(" [")[0] in said
+    assert "checksum" not in browser.one("#main").text
     assert "Nothing was done" not in said
 
 

@@ -1,6 +1,6 @@
 """The pages on which a person resumes keys, or looks for the customer of a given-up task."""
 
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
 from django.contrib.auth.models import Permission, User
@@ -35,11 +35,17 @@ def test_resume_takes_only_the_keys_that_its_page_has_shown(browser, tmp_path, w
     system = f"bank{width}"
     shown = {in_review(system=system).pk for _ in range(4)}
     browser.resize(width, 900)
+    in_review(system=system, sweep_after=None)
+    browser.prefer("dark")
     browser.open(f"{LIST}resume/?system={system}")
+    assert {UUID(link.get_attribute("href").split("/")[-3]) for link in browser.all("#listed a")} == shown
+    assert browser.barriers("#content-main") == []
     assert_fits(browser, width, tmp_path / f"resume-{width}.png")
     later = {in_review(system=system).pk for _ in range(12)}
     browser.one("#id_reason").send_keys("The code is mended.")
-    browser.follow(browser.one("[value='Resume 4 keys']"))
+    assert browser.tab().get_attribute("value") == "Resume 4 keys"
+    browser.follow()
+    assert "1 selected key is left out. A key that is due" in browser.one(".messagelist").text
     assert "Resumed 4 keys." in browser.one(".messagelist").text
     assert ids_in_review() & (shown | later) == later
 

@@ -106,7 +106,7 @@ def test_after_killed_senders_a_person_finishes_tasks_in_browser_and_shell_and_e
     for _ in range(2):
         oldest = browser.one(".idempotency-task").text
         assert "Order, ann" in oldest
-        browser.follow(browser.link("It is done" if has_run(oldest) else "Send again"))
+        browser.follow(browser.link("Delete it" if has_run(oldest) else "Send again"))
         look_at(browser, tmp_path, "done" if has_run(oldest) else "send")
         browser.one("[name=reason]").send_keys("Searched the log.")
         click_twice(browser)

@@ -16,7 +16,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import resuming
 from django_idempotency.storage.ages import SLOT_SCOPE
 from django_idempotency.storage.base import NEVER
-from tests.support.databases.records import claim
+from tests.support.databases.records import claim, held, stale
 from tests.support.databases.reviews import ids_in_review, in_review
 
 from .action_helpers import staff
@@ -165,7 +165,7 @@ def test_more_keys_than_fit_into_the_form_are_counted_and_left(person, monkeypat
     monkeypatch.setattr(resume_pages, "MOST_KEYS", 2)
     newest, *_ = (in_review(age=timedelta(hours=hours)) for hours in (1, 2, 3))
     page = person.get(RESUME)
-    assert (page.context["title"], "selected again afterwards: 1" in page.text) == ("Resume 2 keys", True)
+    assert (page.context["title"], "1 selected key is left out. The newest" in page.text) == ("Resume 2 keys", True)
     confirm(person, page)
     assert ids_in_review() == {newest.pk}
 
@@ -187,3 +187,24 @@ def test_a_tab_whose_key_is_finished_does_not_count_an_earlier_resuming_of_it(pe
     page = ask(person, key)
     IdempotencyKey.objects.all().delete()
     assert "Resumed 1 key." not in confirm(person, page).text
+
+
+def test_the_page_lists_the_oldest_keys_and_counts_the_others(person, monkeypatch):
+    monkeypatch.setattr(resume_pages, "MOST_LISTED", 2)
+    _newest, newer, oldest = (in_review(age=timedelta(hours=hours)) for hours in (1, 2, 3))
+    page = person.get(RESUME)
+    assert [url for url, _text in page.context["listed"]] == [f"{LIST}{key.pk}/change/" for key in (oldest, newer)]
+    assert "and 1 newer key" in page.text
+
+
+def test_the_page_and_its_message_explain_the_keys_that_are_left_out_also_after_a_double_click(person):
+    in_review(), claim(), stale(), stale(), held(mode="at_most_once")
+    page = confirm(person, person.get(RESUME), reason="")
+    reasons = (
+        "2 selected keys are left out. A key that is due",
+        "is left out. An interrupted",
+        "is left out. A key on",
+    )
+    for said in (page.text, confirm(person, page).text, confirm(person, page).text):
+        assert ([each in said for each in reasons], said.count(" left out.")) == ([True] * 3, 3)
+    assert "Resumed 1 key." in said

@@ -1,6 +1,7 @@
-"""The admin and ``show`` list the other requests of a caller, mark three facts, and guess no purpose."""
+"""The admin and ``show`` list a caller's timeline, and draw no conclusion from it."""
 
 import json
+import random
 from datetime import timedelta
 
 import pytest
@@ -11,24 +12,39 @@ from django.utils import timezone
 from django_idempotency.admin import key_pages
 from django_idempotency.admin.key_admin import IdempotencyKeyAdmin
 from django_idempotency.core.fingerprint import SCHEME_OF_TOMBSTONES
-from django_idempotency.core.headers import DECLINED, GIVEN_UP
+from django_idempotency.core.headers import DECLINED, FORM_ERRORS, GIVEN_UP, PROVISIONAL
+from django_idempotency.investigation.other_requests import find_others, match_others
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
 from django_idempotency.urls.discovery.endpoints import find_webhook_endpoints
+from tests.integration.admin.action_helpers import staff
 from tests.integration.admin.search_helpers import LIST, VIEW, answered, find, page_of, text
-from tests.support.databases.records import held
+from tests.support.databases.records import claim, held, stale
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 SAME = b"s" * 32
 PAYMENT = "payments.card_payment"
 REFUND = "shop.views.refund:POST"
-EQUAL, NO_ANSWER, LATER = "the same content under another key", "no answer", "a later request that was not refused"
+EQUAL, NO_ANSWER, MORE = "the same content", "no answer", "There are more requests"
 DECLINED_FORM = {"status": 302, "operation": PAYMENT, "response_headers": [DECLINED]}
 
 
 def read_marks(page):
-    return {row["url"]: row["marks"] for row in page.context["others"]}
+    return {row["url"]: row["marks"] for row in page.context["timeline"] if not row["is_this"]}
+
+
+def read_summary(client, key):
+    summary = client.get(page_of(key)).context["summary"]
+    return f"{summary.title}. {summary.text}"
+
+
+def show(capsys, key, *arguments):
+    call_command("idempotency", "show", *arguments, "--json")
+    records = json.loads(capsys.readouterr().out)["databases"][0]["records"]
+    (shown,) = (each for each in records if each["id"] == str(key.pk))
+    return shown
 
 
 def after(key, **time):
@@ -49,7 +65,6 @@ def test_each_key_of_the_same_request_leads_to_the_other(support, alice):
         assert page_of(other) in page.content.decode()
         assert gap in text(page)
         assert "can be meant" in text(page)
-        assert "It went through" not in text(page)
 
 
 def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_time_between_them(support, alice, capsys):
@@ -60,8 +75,7 @@ def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_tim
         page = support.get(page_of(key))
         assert page_of(other) in page.content.decode()
         assert gap in text(page)
-        assert page.context["verdict"].tone == "good"
-        assert "1 other request is recorded within 30 minutes" in text(page)
+        assert ("still kept" in text(page), MORE in text(page), "different" in text(page)) == (True, False, False)
         assert "can be meant" not in text(page), "they may have meant both"
         assert EQUAL not in text(page)
     call_command("idempotency", "show", "first")
@@ -72,9 +86,8 @@ def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_tim
 
 
 def test_the_success_of_an_operation_does_not_say_that_something_was_paid(support, alice):
-    verdict = support.get(page_of(answered(alice, operation="parcels.buy_label"))).context["verdict"]
-    assert verdict.title == "This request ran once"
-    assert "pay" not in f"{verdict.tell} {verdict.advice}"
+    said = read_summary(support, answered(alice, operation="parcels.buy_label"))
+    assert (said.startswith("This request ran once"), "pay" in said, "paid" in said) == (True, False, False)
 
 
 def test_on_the_next_day_the_list_has_times_that_can_be_compared(support, alice, capsys):
@@ -86,31 +99,72 @@ def test_on_the_next_day_the_list_has_times_that_can_be_compared(support, alice,
         assert all(each in shown for each in ("00:10:00", "00:10:05", "00:35:05"))
 
 
-def test_the_list_has_close_requests_of_any_endpoint_and_distant_ones_that_are_equal_or_open(support, alice, capsys):
+def test_the_timeline_has_the_ten_nearest_and_the_five_nearest_of_each_kind(support, alice, capsys):
     key = answered(alice, fingerprint=SAME)
-    distant = {"claimed_at": after(key, minutes=-31)}
-    expected = {
-        answered(alice, key="close", endpoint=REFUND, claimed_at=after(key, minutes=29)): [],
-        answered(alice, key="failed", endpoint=REFUND, status=500): [NO_ANSWER],
-        answered(alice, key="equal", fingerprint=SAME, **distant): [EQUAL],
-        answered(alice, key="equal and refused", fingerprint=SAME, status=409, **distant): [],
-        answered(alice, key="error", status=503, **distant): [NO_ANSWER],
-        answered(alice, key="released", status=1000, **distant): [NO_ANSWER],
-        held(scope=key.scope, **distant): [NO_ANSWER],
-    }
-    answered(alice, key="distant", **distant)
-    answered(alice, key="distant error elsewhere", endpoint=REFUND, status=500, **distant)
+
+    def add(name, number, hours, **changes):
+        times = [
+            after(key, hours=hours, minutes=n) if n % 2 else after(key, hours=-hours, minutes=-n) for n in range(number)
+        ]
+        return [answered(alice, key=f"{name}{n}", claimed_at=when, **changes) for n, when in enumerate(times)]
+
+    near, of_endpoint = add("near", 30, 1, endpoint=REFUND), add("endpoint", 30, 2)
+    equal, failed = add("equal", 6, 50, fingerprint=SAME), add("failed", 6, 90, endpoint=REFUND, status=500)
     answered(alice, endpoint="shop.bill:RUN")
     answered(User.objects.create_user("bob", id=int(f"{alice.pk}0")), fingerprint=SAME)
+    expected = {each: [] for each in near[:10] + of_endpoint[:5]}
+    expected |= {each: [EQUAL] for each in equal[:5]} | {each: [NO_ANSWER] for each in failed[:5]}
     page = support.get(page_of(key))
     assert read_marks(page) == {page_of(other): marks for other, marks in expected.items()}
-    assert (page.context["close"], len(page.context["marked"])) == (2, 5)
+    in_order = sorted([key, *expected], key=lambda each: each.claimed_at)
+    assert [row["url"] for row in page.context["timeline"]] == list(map(page_of, in_order))
+    assert MORE in text(page)
     for arguments in ([str(key.pk)], ["--customer", "alice"]):
-        call_command("idempotency", "show", *arguments, "--json")
-        records = json.loads(capsys.readouterr().out)["databases"][0]["records"]
-        (shown,) = (each for each in records if each["id"] == str(key.pk))
-        assert len(shown["same_request"]) == 2
-        assert {*shown["same_request"], *shown["close_in_time"]} == {str(other.pk) for other in expected}
+        shown = show(capsys, key, *arguments)
+        assert set(shown["same_request"]) == {str(other.pk) for other in equal[:5]}
+        assert set(shown["close_in_time"]) == {str(other.pk) for other in expected if other not in equal}
+        assert shown["has_more_requests"]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_query_and_the_search_by_customer_choose_what_the_rule_says(alice, seed):
+    dice, now = random.Random(seed), timezone.now()
+    for n in range(80):
+        changes = {"key": f"k{n}", "claimed_at": now - timedelta(seconds=dice.uniform(0, 1e6))}
+        changes |= {"endpoint": dice.choice([VIEW, REFUND, REFUND]), "fingerprint": dice.choice([SAME, b"%d" % n])}
+        if dice.random() < 0.1:
+            held(**changes, scope=f"auth.user:{alice.pk} {changes['endpoint']}")
+        else:
+            answered(alice, **changes, status=dice.choice([201, 201, 201, 402, 500]))
+    records = list(IdempotencyKey.objects.all())
+    matched = match_others(records)
+    for key in records[::8]:
+        nearest = sorted(records, key=lambda each, key=key: abs(each.claimed_at - key.claimed_at))[1:]
+        of_endpoint = [each for each in nearest if each.scope == key.scope]
+        equal = [each for each in of_endpoint if bytes(each.fingerprint) == bytes(key.fingerprint)]
+        unanswered = [each for each in nearest if each.response_status in (None, 500)]
+        expected = {*nearest[:10], *of_endpoint[:5], *equal[:5], *unanswered[:5]}
+        assert set(find_others(key, seconds=60).records) == set(matched[key.pk].records) == expected
+
+
+@pytest.mark.parametrize(("distant", "has_more"), [(5, False), (6, True)])
+def test_it_says_that_there_are_more_only_if_there_are(support, alice, capsys, distant, has_more):
+    key = answered(alice)
+    for n in range(10 + distant):
+        answered(alice, key=f"k{n}", endpoint=REFUND if n < 10 else VIEW, claimed_at=after(key, minutes=n + 1))
+    call_command("idempotency", "show", str(key.pk))
+    for said in (text(support.get(page_of(key))), capsys.readouterr().out):
+        assert (MORE in said, "still kept" in said) == (has_more, True)
+
+
+def test_the_search_by_customer_points_out_equal_requests_however_far_apart(support, alice):
+    key = answered(alice, fingerprint=SAME)
+    for n in range(30):
+        answered(alice, key=f"k{n}", claimed_at=after(key, hours=-n - 1))
+    equal = answered(alice, key="equal", fingerprint=SAME, claimed_at=after(key, days=-6))
+    page = find(support, "", "alice")
+    assert [row["url"] for row in page.context["found"] if row["marks"] == [EQUAL]] == [page_of(key), page_of(equal)]
+    assert ("can be meant" in text(page), "still kept" in text(page)) == (True, True)
 
 
 @pytest.mark.parametrize("name", ["everybody", "everyone"])
@@ -121,15 +175,6 @@ def test_a_shared_scope_stays_at_its_endpoint(support, alice, name):
     assert (list(read_marks(page)), "of any customer" in text(page)) == ([page_of(other)], True)
 
 
-def test_of_many_requests_the_equal_one_and_the_nearest_are_listed_and_all_are_counted(support, alice):
-    key = answered(alice, fingerprint=SAME, operation=PAYMENT)
-    equal = answered(alice, key="equal", fingerprint=SAME, claimed_at=after(key, hours=-3))
-    others = [answered(alice, key=f"k{n}", claimed_at=after(key, seconds=n)) for n in range(1, 121)]
-    page = support.get(page_of(key))
-    assert list(read_marks(page)) == [page_of(each) for each in (equal, *others[:9])]
-    assert "120 other requests" in text(page)
-
-
 @pytest.mark.parametrize(
     "refusal",
     [
@@ -137,58 +182,58 @@ def test_of_many_requests_the_equal_one_and_the_nearest_are_listed_and_all_are_c
         {"status": 402},
         {"status": 402, "operation": PAYMENT, "response_headers": [[GIVEN_UP, "it was down"]]},
         DECLINED_FORM,
+        {"status": 200, "response_headers": [FORM_ERRORS, PROVISIONAL]},
     ],
-    ids=["refused", "declined", "given up", "declined form"],
+    ids=["refused", "declined", "given up", "declined form", "errors of a form"],
 )
-def test_a_refusal_marks_a_later_request_that_was_not_refused_even_behind_many_that_were(support, alice, refusal):
+def test_a_refusal_speaks_only_of_its_own_attempt_whatever_has_followed(support, alice, refusal):
     key = answered(alice, **refusal)
-    answered(alice, key="earlier", endpoint=REFUND, claimed_at=after(key, seconds=-1))
-    for n in range(1, 13):
-        answered(alice, key=f"k{n}", claimed_at=after(key, seconds=n), **refusal)
-    assert support.get(page_of(key)).context["marked"] == []
-    paid = answered(alice, key="paid", endpoint=REFUND, claimed_at=after(key, minutes=5))
-    page = support.get(page_of(key))
-    assert [(row["url"], row["marks"]) for row in page.context["marked"]] == [(page_of(paid), [LATER])]
-    assert (page.context["verdict"].tone, "don't try again yet" in text(page)) == ("open", True)
+    alone = read_summary(support, key)
+    assert ("his attempt" in alone, "does not tell whether another" in alone) == (True, True)
+    paid = answered(alice, key="paid", endpoint=REFUND, claimed_at=after(key, minutes=35))
+    assert (read_summary(support, key), read_marks(support.get(page_of(key)))) == (alone, {page_of(paid): []})
 
 
-def test_a_customer_who_has_just_paid_is_not_told_to_pay_again_after_the_decline_of_a_repeat(support, alice):
-    key = answered(alice, status=402)
-    paid = answered(alice, key="paid", claimed_at=after(key, seconds=-5))
-    page = support.get(page_of(key))
-    assert [row["url"] for row in page.context["marked"]] == [page_of(paid)]
-    assert (page.context["verdict"].tone, "don't try again yet" in text(page)) == ("open", True)
+def test_a_request_whose_outcome_is_open_warns_of_a_second_effect(support, alice, subtests):
+    keys = [claim(), stale(), held(), held(sweep_after=NEVER), held(mode="at_most_once")]
+    keys += [answered(alice, key=str(status), status=status) for status in (202, 500, 1000)]
+    for key in keys:
+        said = read_summary(support, key)
+        with subtests.test(said):
+            assert "A new attempt could take effect a second time." in said
+            page = support.get(page_of(key)).text
+            assert ("attention bad" in page) == said.startswith("Needs a decision")
+    assert "second time" not in read_summary(support, answered(alice))
 
 
 def test_a_form_whose_call_was_declined_may_have_succeeded_without_it(support, alice):
-    verdict = support.get(page_of(answered(alice, **DECLINED_FORM))).context["verdict"]
-    assert (verdict.tone, "declined" in verdict.title, "start" in str(verdict.tell)) == ("open", True, False)
+    said = read_summary(support, answered(alice, **DECLINED_FORM))
+    assert (said.startswith("Its call was declined"), "without it" in said) == (True, True)
 
 
-def test_a_request_that_a_subclass_hides_is_not_described_but_keeps_the_page_from_being_green(
-    support, alice, monkeypatch
-):
+@pytest.mark.parametrize(
+    ("notes", "words", "fact"),
+    [
+        ([FORM_ERRORS, PROVISIONAL], "form shown again with errors", "saved nothing"),
+        ([FORM_ERRORS], "form shown again with errors", "may still have saved"),
+        ([PROVISIONAL], "page shown, nothing saved", "saved nothing"),
+    ],
+)
+def test_the_page_of_a_form_is_not_called_a_normal_answer(support, alice, capsys, notes, words, fact):
+    key = answered(alice)
+    assert fact in read_summary(support, answered(alice, key="errors", status=200, response_headers=notes))
+    call_command("idempotency", "show", str(key.pk))
+    for said in (text(support.get(page_of(key))), text(find(support, "", "alice")), capsys.readouterr().out):
+        assert (words in said, "answered normally" in said) == (True, False)
+
+
+def test_a_request_that_a_subclass_hides_has_only_its_distance_and_its_marks(support, alice, monkeypatch):
     key, hidden = answered(alice), answered(alice, endpoint="shop.views.secret_loan:POST", status=500)
     get_queryset = IdempotencyKeyAdmin.get_queryset
     monkeypatch.setattr(IdempotencyKeyAdmin, "get_queryset", lambda *given: get_queryset(*given).exclude(pk=hidden.pk))
     page = support.get(page_of(key))
     assert ("Secret loan" in page.text, str(hidden.pk) in page.text) == (False, False)
-    assert page.context["verdict"].tone == "open"
-
-
-def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_to_pay_again(support, alice):
-    declined, paid = (text(support.get(page_of(key))) for key in pay_twice(alice, first_status=402))
-    assert "This request ran once" in paid
-    assert "can be meant" not in paid + declined
-    assert "don't try again yet" in declined
-
-
-def test_a_customer_whose_second_card_has_paid_is_not_told_to_try_again(support, alice):
-    declined = answered(alice, key="first card", status=402, operation=PAYMENT)
-    answered(alice, key="second card", operation=PAYMENT)
-    page = text(support.get(page_of(declined)))
-    assert "Declined" in page
-    assert "To try again" not in page
+    assert page.context["timeline"][1] == {"is_this": False, "gap": "0 s later", "marks": [NO_ANSWER]}
 
 
 def test_an_unfinished_request_is_found_and_still_asks_for_its_decision(support, alice):
@@ -204,7 +249,7 @@ def test_webhooks_functions_and_requests_without_a_key_have_no_list(support, ali
     webhook = min(find_webhook_endpoints())
     for changes in ({"endpoint": webhook}, {"endpoint": "shop.bill:RUN"}, {"scope": f"nobody {VIEW}"}):
         page = support.get(page_of(pay_twice(alice, **changes)[0]))
-        assert (page.context["others"], "other request" in text(page)) == ([], False), changes
+        assert ("timeline" in page.context, "still kept" in text(page)) == (False, False), changes
     assert EQUAL not in text(find(support, "", "alice"))
 
 
@@ -213,13 +258,15 @@ def test_converted_records_are_not_equal_by_their_fingerprints(support, alice):
     assert read_marks(support.get(page_of(first))) == {page_of(second): []}
 
 
-def test_a_search_that_ran_out_of_time_names_the_index_and_gives_no_verdict(support, alice, monkeypatch, capsys):
+def test_a_search_that_ran_out_of_time_names_the_index_and_lists_the_unfinished_requests(
+    support, alice, monkeypatch, capsys
+):
     first, _second = pay_twice(alice)
+    unfinished, summary = held(scope=first.scope), read_summary(support, first)
     monkeypatch.setattr(key_pages, "GLANCE", 0)
     page = support.get(page_of(first))
     assert ("ran out of time" in text(page), "idempotency_key_callers" in text(page)) == (True, True)
-    assert "It went through" not in text(page)
-    assert page.context["verdict"].tone == "open"
+    assert (read_marks(page), read_summary(support, first)) == ({page_of(unfinished): [NO_ANSWER]}, summary)
     call_command("idempotency", "show", str(first.pk), "--time-limit", "1e-9")
     assert "idempotency_key_callers" in capsys.readouterr().out
 
@@ -253,3 +300,15 @@ def test_a_derived_key_that_is_not_found_says_to_search_by_customer(support, ali
 def test_a_key_under_by_credential_leads_to_its_user(support, alice):
     key = answered(alice, scope=f"auth.user:{alice.pk}/authtoken.token:{'1f' * 16} {VIEW}")
     assert f"/admin/auth/user/{alice.pk}/change/" in support.get(page_of(key)).content.decode()
+
+
+def test_pages_name_a_customer_only_to_those_who_may_view_her(support, alice, subtests):
+    key = held(scope=f"auth.user:{alice.pk} {VIEW}", sweep_after=NEVER)
+    alice.username = "<b>alice"
+    alice.save()
+    stranger = staff("view", username="stranger")
+    for address in (page_of(key), LIST, f"{LIST}dashboard/", f"{LIST}find/?customer=auth.user:{alice.pk}"):
+        with subtests.test(address):
+            assert f"&lt;b&gt;alice (user {alice.pk})" in support.get(address).text
+            hidden = text(stranger.get(address))
+            assert (f"user {alice.pk}" in hidden, "alice" in hidden) == (True, False)

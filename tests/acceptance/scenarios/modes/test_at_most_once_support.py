@@ -97,7 +97,7 @@ def test_a_person_lets_a_retry_run_only_with_the_permission_for_a_possible_effec
     assert problem(send(site)) == "interrupted"
     decide(staff("view", "release", username="releases"), key, "release")
     assert (send(site).status_code, rows()) == (201, 1)
-    assert staff("view", username="support").get(page_of(key)).context["verdict"].title == "It may have run twice"
+    assert staff("view", username="support").get(page_of(key)).context["summary"].title == "It may have run twice"
 
 
 def test_forget_removes_its_path_and_keeps_its_key(site, key):

@@ -13,7 +13,6 @@ from django_idempotency.admin.story import summarize
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
-from django_idempotency.investigation.other_requests import OtherRequests
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.ages import with_ages
 from example_project.payments.models import Transfer
@@ -106,7 +105,7 @@ def test_support_is_not_told_that_a_decline_in_an_envelope_went_through(site):
     first = site.send()
     assert_replays(site.send(), first)
     record = with_ages(IdempotencyKey.objects.all()).get()
-    assert summarize(record, OtherRequests()).title == "Answered without a result"
+    assert summarize(record).title == "Answered without a result"
 
 
 class Unprocessable(RestValidationError):
