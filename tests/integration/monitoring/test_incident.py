@@ -55,7 +55,7 @@ def test_status_the_dashboard_and_prometheus_name_the_bank_and_count_what_a_swee
     headline = "508 requests are waiting for bank, the oldest for 10 min"
     printed = read_status()
     assert printed.startswith(f"default: {headline}.")
-    assert "incident.pay bank no_answer 510 499 2 3 h in 5 h" in printed
+    assert "incident.pay bank no_answer 510 499 2 3 h for 5 h more" in printed
     assert "stale 499, including 499 held" in printed
     listed, _ = command("sweep", "--dry-run", "--json")
     assert sum(str(pk) in listed for pk in IdempotencyKey.objects.values_list("pk", flat=True)) == 499
@@ -86,7 +86,7 @@ def test_resending_ends_by_the_first_attempt_of_the_oldest_call(db):
     late = leave_waiting(1)
     late.steps[-1]["started_at"] -= 7 * 3600 + 5
     late.save()
-    assert "no_answer 2 2 0 10 min 60 min ago" in read_status()
+    assert "no_answer 2 2 0 10 min no longer" in read_status()
 
 
 def test_only_a_call_in_doubt_that_may_be_sent_again_has_a_deadline(db):
