@@ -2,7 +2,7 @@
 
 A ``Claim`` gets the key in ``try_claim``, and ``prepare_handler`` makes it the current claim. After the handler (the
 view or function), it ends in ``finish`` if there is a result, and in ``abandon`` if there is an exception. An attempt
-that fails before its handler ends in ``withdraw``. ``refusals`` decides which error the client gets instead.
+that fails before its handler ends in ``withdraw``. ``refusals`` turns a failure of the database into a 503 or a 409.
 
 A request reports how it arrived, such as NEW or REPLAYED. If it ran and sealed nothing, it also reports how it ended,
 such as RELEASED.

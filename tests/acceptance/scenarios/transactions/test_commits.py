@@ -209,6 +209,18 @@ class TestRefusals:
                 assert (rows(), records()) == (0, 0), "the key is not free"
 
 
+@pytest.mark.wide
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="speaks PostgreSQL")
+def test_a_deadlock_that_leaves_the_view_gets_503_and_frees_the_key(committed, site, mode):
+    def lose_deadlock(call):
+        effect()
+        with connection.cursor() as cursor:
+            cursor.execute("DO $$ BEGIN RAISE SQLSTATE '40P01'; END $$")
+
+    site.add(function(Handling(lose_deadlock), {"mode": mode}))
+    assert (site.send().status_code, rows(), records()) == (503, 0, 0)
+
+
 @pytest.fixture
 def refusing_trigger(committed):
     """A constraint trigger of the project's that fails, with a SQLSTATE, when the transaction commits."""
