@@ -6,6 +6,6 @@ A top-up by card also calls another system: ``views`` calls ``operations``, whic
 and ``processor`` for the HTTP requests.
 
 An order is paid once, under whatever keys: ``views`` or ``pages`` call ``checkout``, which uses ``orders`` for the
-database, and ``gateway`` for the HTTP requests. ``order_admin``, ``refund_admin``, ``refunds`` and ``jobs`` belong
-to that recipe too.
+database, and ``gateway`` for the HTTP requests. ``order_admin``, ``booking_admin``, ``refund_admin``, ``refunds`` and
+``jobs`` belong to that recipe too.
 """

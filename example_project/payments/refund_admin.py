@@ -12,6 +12,7 @@ from django.contrib import messages
 from django.db.models import prefetch_related_objects
 from django.http import HttpRequest, HttpResponse, QueryDict
 from django.shortcuts import redirect
+from django.template.loader import render_to_string
 from django.template.response import TemplateResponse
 
 from django_idempotency import IdempotencyError
@@ -39,6 +40,12 @@ def sum_refunds(payment: Payment, status: str) -> int:
 def can_refund(payment: Payment, elsewhere: int = 0) -> bool:
     is_left = sum_refunds(payment, "refunded") + elsewhere < payment.amount
     return payment.status == "paid" and bool(payment.charge) and is_left and not sum_refunds(payment, "refunding")
+
+
+def render_refunds(payment: Payment) -> str:
+    refunds = sorted(payment.refunds.all(), key=lambda refund: refund.attempted_at)
+    rows = [(format_cents(refund.amount), refund) for refund in refunds]
+    return render_to_string("payments/refunds.html", {"refunds": rows})
 
 
 @dataclass(frozen=True)
@@ -108,6 +115,7 @@ def serve_refund_page(request: HttpRequest, payment: Payment, admin_context: dic
         "title": f"Refunds of {payment.order}",
         "form": form,
         "payment": payment,
+        "refunds": render_refunds(payment),
         "paid": format_cents(payment.amount),
         "refunded": format_cents(sums.refunded),
         "refunding": sums.refunding and format_cents(sums.refunding),

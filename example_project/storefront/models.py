@@ -14,6 +14,9 @@ class Order(models.Model):
     is_canceled = models.BooleanField(default=False, db_default=False)
     is_invoice = models.BooleanField(default=False, db_default=False, help_text="Its owner cannot change or cancel it.")
 
+    class Meta:
+        verbose_name_plural = "storefront orders"
+
     def __str__(self) -> str:
         return f"Order {self.pk}"
 

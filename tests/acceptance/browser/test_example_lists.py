@@ -12,7 +12,8 @@ from example_project.payments.models import CardPayment, Charge, Order, Payment,
 from example_project.storefront import models as storefront
 from tests.support.timing.waiting import eventually
 
-LISTS = ["order", "payment", "cardpayment", "charge"]
+LISTS = ["order", "payment", "cardpayment", "charge", "subscription"]
+OF_STRIPE = ["storefront/order", "storefront/payment", "bookshop/order", "bookshop/payment"]
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +42,7 @@ def add_customer(username, first_name="", last_name="", reference="annual plan",
     row = {"account": AccountFactory(owner=owner), "amount": 1250_00, "currency": "EUR", "reference": reference}
     CardPayment.objects.create(**row, processor_charge=f"ch_{owner.pk:032}")
     Charge.objects.create(**row, status="authorised")
+    Subscription.objects.create(account=row["account"], amount=10_00, card="good")
     book = bookshop.Order.objects.create(owner=owner, product="book", amount=2000)
     bookshop.Payment.objects.create(order=book, product="book", amount=2000, paid_by=reference)
     order = storefront.Order.objects.create(owner=owner, items=[], amount=2000)
@@ -58,7 +60,7 @@ def search(browser, typed):
     return sorted(cell.text for cell in cells)
 
 
-@pytest.mark.parametrize("rows", [*(f"payments/{rows}" for rows in LISTS), "storefront/payment", "bookshop/payment"])
+@pytest.mark.parametrize("rows", [*(f"payments/{rows}" for rows in LISTS), *OF_STRIPE])
 def test_a_search_matches_whole_words_and_shows_the_name(browser, subtests, rows):
     add_customer("c1", "Ann", "Lee")
     add_customer("joanna", "Joanna", "Leeds")
@@ -71,9 +73,7 @@ def test_a_search_matches_whole_words_and_shows_the_name(browser, subtests, rows
             assert search(browser, typed) == names
 
 
-@pytest.mark.parametrize(
-    "rows", [*(f"payments/{rows}" for rows in [*LISTS, "account"]), "storefront/payment", "bookshop/payment"]
-)
+@pytest.mark.parametrize("rows", [*(f"payments/{rows}" for rows in [*LISTS, "account"]), *OF_STRIPE])
 def test_a_text_that_names_a_customer_exactly_lists_no_row_of_another(browser, subtests, rows):
     add_customer("ann", "Ann", "Lee", pk=170_017, email="ann@example.com")
     add_customer("mary", "Mary Ann", "Lee", reference="order-170017 ann@example.com", email="mary.ann@example.com")
@@ -117,7 +117,7 @@ def test_a_search_from_the_orders_of_one_customer_finds_another(browser):
     assert search(browser, "bob") == ["bob"]
 
 
-@pytest.mark.parametrize("rows", [*LISTS, "account", "transfer", "subscription"])
+@pytest.mark.parametrize("rows", [*LISTS, "account", "transfer"])
 def test_a_list_with_long_names_fits_a_laptop_and_a_telephone(browser, tmp_path, rows):
     add_customer("customer-0b0e9c5c8a54", "Joanna", "Leeds", reference="order-0b0e9c5c-8a54-4d0f-9d3e-6f1f4c7a2b11")
     account = AccountFactory(owner=add_customer("ann", "Ann", "Lee", reference="x" * 100), name="y" * 100)
@@ -134,27 +134,8 @@ def test_a_list_with_long_names_fits_a_laptop_and_a_telephone(browser, tmp_path,
 
 
 def fill_in_transfer(browser, order, euros):
-    browser.open("/admin/payments/payment/add/")
-    browser.one("[name=order]").send_keys(str(order.pk))
+    browser.open(f"/admin/payments/payment/add/?order={order.pk}")
     browser.one("#payment_form [name$=amount]").send_keys(euros)
-
-
-def test_a_click_on_a_customer_in_the_picker_picks_that_order(browser, tmp_path):
-    add_customer("bob")
-    order = Order.objects.create(owner=User.objects.create(username="ann"), amount=20_00)
-    browser.open("/admin/payments/payment/add/")
-    form = browser.driver.current_window_handle
-    browser.one("#lookup_id_order").click()
-    (picker,) = eventually(lambda: set(browser.driver.window_handles) - {form}, "the picker opens")
-    try:
-        browser.driver.switch_to.window(picker)
-        eventually(lambda: browser.ask("return document.readyState === 'complete' && !!window.result_list"), "its list")
-        browser.look(tmp_path, "picker")
-        assert browser.all("#result_list tbody a:not([data-popup-opener])") == []
-        browser.link("ann").click()
-    finally:
-        browser.driver.switch_to.window(form)
-    eventually(lambda: browser.one("[name=order]").get_property("value") == str(order.pk), "the order is picked")
 
 
 def test_the_ledger_names_a_bank_transfer_and_a_card_payment_as_what_they_are(browser, staff, tmp_path):
@@ -181,17 +162,9 @@ def test_a_double_click_on_add_payment_books_once_and_does_not_ask_to_return_the
     browser.follow(browser.one("[name=_save]"))
     browser.look(tmp_path, "twice")
     assert "sent more than once" in browser.one(".messagelist").text
+    assert "is booked" in browser.one(".messagelist .success").text
     assert "return" not in browser.one("body").text.lower()
     assert list(Payment.objects.values_list("amount", "status")) == [(20_00, "paid")]
-
-
-def test_a_second_tab_of_add_payment_says_that_a_transfer_is_booked(browser, staff, tmp_path):
-    order = Order.objects.create(owner=staff, amount=20_00)
-    fill_in_transfer(browser, order, "20")
-    orders.book_transfer(order.pk, 20_00)
-    browser.follow()
-    browser.look(tmp_path, "tab")
-    assert "booked already" in browser.one(".errorlist").text
 
 
 def test_add_payment_asks_in_euros(browser, staff):

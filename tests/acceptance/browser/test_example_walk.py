@@ -5,7 +5,6 @@ The walk finds the pages by itself. A new list needs a row in ``fill_shop``, and
 
 import re
 from collections import Counter
-from itertools import count
 from urllib.parse import urlsplit
 from uuid import uuid4
 
@@ -23,28 +22,22 @@ from example_project.payments import gateway, orders
 from example_project.payments.factories import (
     AccountFactory,
     AuthorisedCardPaymentFactory,
-    OrderFactory,
     RefundFactory,
     SubscriptionFactory,
 )
 from example_project.payouts import models as payouts
 from example_project.storefront import models as storefront
 from tests.packages.extras.payments.checkout_stand_in import CheckoutStandIn
-from tests.support.processes.browser import browsing
-from tests.support.processes.servers import served
 from tests.support.timing.waiting import eventually
 
+from .example_helpers import PRICE, add_unpaid, browse_example, ids
 from .form_helpers import click_until_another_page_comes
 
 APPS = [app.label for app in apps.get_app_configs() if app.name.startswith("example_project.")]
 WIDTHS = (1280 - 15, 390)  # The browser of the tests hides its scrollbar.
-PRICE = 20_00
 IN_CENTS = re.compile(rf"\bcents\b|(?<![\w.-]){PRICE}(?![\w.-])")
 FORMS = "form[method=post]:not(#logout-form, #changelist-form)"
 BUTTONS = f"{FORMS} :is([name=_save], button:not([name], [type=button]), [type=submit]:not([name]))"
-
-ids = count(1_960_000)
-"""Each has 96 in it, and none is 96."""
 
 
 @pytest.fixture(scope="module")
@@ -61,22 +54,7 @@ def stripe():
 
 @pytest.fixture(scope="module")
 def opened(django_db_setup, django_db_blocker, bank, stripe, tmp_path_factory):
-    environment = {
-        "DJANGO_SETTINGS_MODULE": "tests.support.sites.example_walk_settings",
-        "IDEMPOTENCY_MAX_WAIT": "30",
-        "PROCESSOR_URL": bank.url,
-        "BANK_URL": bank.url,
-        "STRIPE_API_KEY": "sk_test_none",
-        "STRIPE_WEBHOOK_SECRET": "whsec_for_tests",
-        "STRIPE_URL": stripe.url,
-        "XDG_CONFIG_HOME": str(tmp_path_factory.mktemp("stripe")),  # The SDK writes an id for its telemetry there.
-        "no_proxy": "127.0.0.1",
-    }
-    with (
-        django_db_blocker.unblock(),
-        served(environment, workers=1, threads=32) as api,
-        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
-    ):
+    with django_db_blocker.unblock(), browse_example(bank, stripe, tmp_path_factory) as opened:
         yield opened
 
 
@@ -90,18 +68,6 @@ def user(committed_on_server, opened, bank, settings):
     client.force_login(user)
     opened.log_in(client.cookies[settings.SESSION_COOKIE_NAME].value)
     return user
-
-
-def add_unpaid(app, user):
-    """Return a new order or payout."""
-    if app == "payments":
-        return OrderFactory(owner=user, amount=PRICE)
-    if app == "bookshop":
-        return bookshop.Order.objects.create(pk=f"{next(ids)}".ljust(32, "a"), owner=user, product="book", amount=PRICE)
-    if app == "storefront":
-        return storefront.Order.objects.create(pk=next(ids), owner=user, items=[], amount=PRICE)
-    run = payouts.Run.objects.create(name=f"royalties-of-all-authors-{next(ids)}")
-    return payouts.Payout.objects.create(run=run, payee=payouts.Payee.objects.create(pk=next(ids)), amount=PRICE)
 
 
 def fill_shop(user):
@@ -125,14 +91,12 @@ def fill_shop(user):
     payouts.Payment.objects.create(payout=add_unpaid("payouts", user), reference=f"{next(ids)}".ljust(36, "d"), **paid)
 
 
-def type_into(browser, app, user):
+def type_into(browser, user):
     """Fill in each empty field that is required, as somebody would who reads "20.00 EUR" on a bank statement."""
     for field in browser.all(f"{FORMS} :is(input, select):not([type=hidden], [type=submit])"):
         if field.get_property("value") or not field.get_dom_attribute("required"):
             continue
         match field.get_dom_attribute("name"):
-            case "order" | "payout":
-                field.send_keys(str(add_unpaid(app, user).pk))
             case "account":
                 field.send_keys(str(user.accounts.get().pk))
             case "amount_now":
@@ -165,6 +129,9 @@ class Walk:
             self.visit_list(path)
             self.browser.open(path)
             pages.update(list_links(self.browser, ".object-tools a, #result_list tbody tr:first-child a"))
+        # Without an order or payout, the form of a booking leads to their list.
+        pages.remove(booking := f"/admin/{self.app}/payment/add/")
+        pages.add(f"{booking}?{'payout' if self.app == 'payouts' else 'order'}=<any:pk>")
         for path in sorted(pages - set(lists)):
             self.visit_page(path)
 
@@ -226,7 +193,7 @@ class Walk:
         """Fill in the form and send it. Return the effects as they were just before the click."""
         browser = self.browser
         self.open(route)
-        type_into(browser, self.app, self.user)
+        type_into(browser, self.user)
         before = self.count_effects()
         browser.ask("arguments[0].dataset.chosen = ''", browser.all(BUTTONS)[button])
         if clicks == 1:

@@ -19,6 +19,15 @@ def test_an_app_that_is_copied_alone_has_the_same_helpers_as_payments(app, file)
     assert copy == original.replace("payments/lists.css", f"{app}/lists.css")
 
 
+@pytest.mark.parametrize("app", ["bookshop", "storefront", "payouts"])
+@pytest.mark.parametrize("file", ["{}/booking_admin.py", "{0}/templates/{0}/booking.html"])
+def test_an_app_that_is_copied_alone_books_as_payments_does(app, file):
+    original, copy = (
+        (REPOSITORY / "example_project" / file.format(each)).read_text("utf-8") for each in ("payments", app)
+    )
+    assert copy == original.replace("payments/booking.html", f"{app}/booking.html")
+
+
 def test_without_stripe_the_storefront_says_why_it_books_no_transfer(admin_client, admin_user, settings):
     settings.STRIPE_API_KEY = ""
     order = storefront.Order.objects.create(owner=admin_user, items=[], amount=20_00)

@@ -29,6 +29,9 @@ if (location.search.includes("fetched_anew")) {
 </script>
 """
 
-LOADER = ("django.template.loaders.locmem.Loader", {"payments/pay.html": PAY})
-TEMPLATES = [{**TEMPLATES[0], "APP_DIRS": False, "OPTIONS": {**TEMPLATES[0]["OPTIONS"], "loaders": [LOADER]}}]
+LOADERS = [
+    ("django.template.loaders.locmem.Loader", {"payments/pay.html": PAY}),
+    "django.template.loaders.app_directories.Loader",
+]
+TEMPLATES = [{**TEMPLATES[0], "APP_DIRS": False, "OPTIONS": {**TEMPLATES[0]["OPTIONS"], "loaders": LOADERS}}]
 ROOT_URLCONF = "tests.support.sites.form_payment_urls"

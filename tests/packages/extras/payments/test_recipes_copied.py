@@ -61,6 +61,10 @@ print("link", refund in browser.get("/admin/shop/payment/").content.decode())
 print("refund", browser.post(refund, {"shown": 0, "amount_now": "5"}, follow=True).status_code, payment.refunded)
 pages = ["order/", f"order/{payment.order_id}/change/", f"payment/{payment.pk}/change/"]
 print("admin", *(browser.get(f"/admin/shop/{page}").status_code for page in pages))
+unpaid = type(payment.order).objects.create(owner=ann, amount=700)
+booking = f"/admin/shop/payment/add/?order={unpaid.pk}"
+print("facts", "7.00 EUR" in browser.get(booking).text)
+print("booking", "is booked" in browser.post(booking, {"order": unpaid.pk, "received_amount": "7"}, follow=True).text)
 print("styles", bool(finders.find("payments/lists.css")))
 jobs.settle_payments()
 print("unsettled", len(jobs.find_unsettled_orders()))
@@ -77,7 +81,8 @@ payee = Payee.objects.create(account="good")
 print("run", post("/runs/", {"name": "january", "payouts": [{"payee": payee.pk, "amount": 2000}]}).status_code)
 jobs.settle_payouts()
 print("payout", browser.get("/runs/january/").json()["payouts"][0]["status"])
-print("admin", browser.get("/admin/shop/payment/").status_code, browser.get("/admin/shop/payment/add/").status_code)
+pages = ["payout/", "payment/", f"payment/add/?payout={payee.payout_set.get().pk}"]
+print("admin", *(browser.get(f"/admin/shop/{page}").status_code for page in pages))
 """
 
 ROUTER = """
@@ -174,6 +179,8 @@ REFUNDED = {
     "refund 200 500",
     "books -500",
     "admin 200 200 200",
+    "facts True",
+    "booking True",
     "styles True",
     "unsettled 0",
 }
@@ -202,5 +209,7 @@ def test_the_copied_payouts_pay_a_payee(tmp_path, run, bank):
     append(
         tmp_path / "project/urls.py", "from django.urls import include\nurlpatterns += [path('', include('shop.urls'))]"
     )
-    assert {"operations payouts.pay_out", "run 202", "payout paid", "admin 200 200"} <= visit(tmp_path, run, PAY_OUT)
+    assert {"operations payouts.pay_out", "run 202", "payout paid", "admin 200 200 200"} <= visit(
+        tmp_path, run, PAY_OUT
+    )
     assert len(bank.list_charges()) == 1
