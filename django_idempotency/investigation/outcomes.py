@@ -64,15 +64,11 @@ def describe_answer(key: IdempotencyKey) -> str:
     if FORM_ERRORS in headers:
         return _("form shown again with errors")
     if PROVISIONAL in headers:
-        return _("page shown, nothing saved")
+        return _("page shown, apparently nothing saved")
     if was_declined(key):
         words = _("given up") if GIVEN_UP in dict(headers) else str(_WORDS[402])
         return f"{words} (402)" if status == 402 else words
     if is_for_browser(key) and not was_refused(key) and not has_no_answer(key):
         return _("no decline reported; check whether it went through") if NOT_DECLINED in headers else str(_WORDS[300])
-    return describe_status(status)
-
-
-def describe_status(status: int) -> str:
-    words = _WORDS.get(status) or _WORDS.get(status // 100 * 100, _WORDS[ERRORS])
-    return f"{words} ({status})"
+    usual = _WORDS.get(status) or _WORDS.get(status // 100 * 100, _WORDS[ERRORS])
+    return f"{usual} ({status})"

@@ -5,8 +5,11 @@ import random
 from datetime import timedelta
 
 import pytest
+from django.contrib.auth.admin import UserAdmin
 from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from django_idempotency.admin import key_pages
@@ -19,7 +22,7 @@ from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
 from django_idempotency.urls.discovery.endpoints import find_webhook_endpoints
 from tests.integration.admin.action_helpers import staff
-from tests.integration.admin.search_helpers import LIST, VIEW, answered, find, page_of, text
+from tests.integration.admin.search_helpers import KEY, LIST, VIEW, answered, find, page_of, text
 from tests.support.databases.records import claim, held, stale
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
@@ -216,14 +219,15 @@ def test_a_form_whose_call_was_declined_may_have_succeeded_without_it(support, a
     [
         ([FORM_ERRORS, PROVISIONAL], "form shown again with errors", "saved nothing"),
         ([FORM_ERRORS], "form shown again with errors", "may still have saved"),
-        ([PROVISIONAL], "page shown, nothing saved", "saved nothing"),
+        ([PROVISIONAL], "page shown, apparently nothing saved", "saved nothing"),
     ],
 )
 def test_the_page_of_a_form_is_not_called_a_normal_answer(support, alice, capsys, notes, words, fact):
     key = answered(alice)
     assert fact in read_summary(support, answered(alice, key="errors", status=200, response_headers=notes))
     call_command("idempotency", "show", str(key.pk))
-    for said in (text(support.get(page_of(key))), text(find(support, "", "alice")), capsys.readouterr().out):
+    pages = (support.get(page_of(key)), find(support, "", "alice"), support.get(f"{LIST}?state=sealed"))
+    for said in (*map(text, pages), capsys.readouterr().out):
         assert (words in said, "answered normally" in said) == (True, False)
 
 
@@ -312,3 +316,34 @@ def test_pages_name_a_customer_only_to_those_who_may_view_her(support, alice, su
             assert f"&lt;b&gt;alice (user {alice.pk})" in support.get(address).text
             hidden = text(stranger.get(address))
             assert (f"user {alice.pk}" in hidden, "alice" in hidden) == (True, False)
+
+
+@pytest.mark.parametrize("page", ["", "?state=sealed", "dashboard/", f"find/?key={KEY}"])
+def test_a_list_makes_no_query_for_each_customer(support, page):
+    def count_queries_with(*names):
+        for name in names:
+            user = User.objects.create_user(name)
+            answered(user)
+            held(scope=f"auth.user:{user.pk} {VIEW}", sweep_after=NEVER)
+        support.get(f"{LIST}{page}")  # The first request fills caches.
+        with CaptureQueriesContext(connection) as queries:
+            shown = text(support.get(f"{LIST}{page}"))
+        assert all(f"{name} (user " in shown for name in names)
+        return len(queries)
+
+    assert count_queries_with("ann", "ben") == count_queries_with("cleo", "dan", "eve")
+
+
+@pytest.mark.parametrize("method", ["get_queryset", "get_object", "has_view_permission"])
+def test_a_list_does_not_name_a_customer_whom_the_admin_of_users_hides(support, alice, monkeypatch, method):
+    for user in (alice, User.objects.create_user("ben")):
+        held(scope=f"auth.user:{user.pk} {VIEW}")
+    others = User.objects.exclude(pk=alice.pk)
+    hiding = {
+        "get_queryset": lambda _admin, _request: others,
+        "get_object": lambda _admin, _request, pk: others.filter(pk=pk).first(),
+        "has_view_permission": lambda _admin, _request, user=None: user != alice,
+    }
+    monkeypatch.setattr(UserAdmin, method, hiding[method])
+    shown = text(support.get(LIST))
+    assert ("ben (user " in shown, f"user {alice.pk}" in shown, "alice" in shown) == (True, True, False)
