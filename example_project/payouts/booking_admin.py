@@ -4,7 +4,7 @@ A *payable* is an order or a payout. Its only payment is the reverse relation ``
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from django import forms
 from django.contrib import admin, messages
@@ -86,8 +86,8 @@ class BookingAdmin[Payable: Model, Payment: Model](IdempotentModelAdmin):
         raise NotImplementedError
 
     @property
-    def payable_admin(self) -> ModelAdmin:
-        return self.admin_site.get_model_admin(self.payable_model)
+    def payable_admin(self) -> PayableAdmin[Payable]:
+        return cast("PayableAdmin[Payable]", self.admin_site.get_model_admin(self.payable_model))
 
     @property
     def payable_field(self) -> str:
@@ -123,7 +123,12 @@ class BookingAdmin[Payable: Model, Payment: Model](IdempotentModelAdmin):
             text = f"Find the {self.payable_field}, and choose “Book a transfer” in its row."
             self.message_user(request, text, messages.INFO)
             return redirect(unpaid)
-        context = {"title": self.booking_title, "facts": self.list_facts(payable) if payable else [], "unpaid": unpaid}
+        context = {
+            "title": self.booking_title,
+            "facts": self.list_facts(payable) if payable else [],
+            "can_book": payable is not None and self.payable_admin.can_book(payable),
+            "unpaid": unpaid,
+        }
         return super().add_view(request, form_url, context | (extra_context or {}))
 
     def response_add(self, request: HttpRequest, obj: Payment, post_url_continue: str | None = None) -> HttpResponse:

@@ -150,7 +150,7 @@ def test_a_transfer_for_the_book_club_needs_paid_until(browser, ann, tmp_path):
     browser.follow()
     browser.look(tmp_path, "club")
     assert ("required" in browser.one(".field-paid_until .errorlist").text, list_payments("bookshop")) == (True, [])
-    browser.one("[name=paid_until_0]").send_keys("2031-02-15")
+    browser.one("[name=paid_until_0]").send_keys("2099-02-15")
     browser.one("[name=paid_until_1]").send_keys("12:00", Keys.TAB)
     browser.follow(browser.one("[name=_save]"))
-    assert f"{bookshop.Payment.objects.get().paid_until:%Y-%m-%d}" == "2031-02-15"
+    assert f"{bookshop.Payment.objects.get().paid_until:%Y-%m-%d}" == "2099-02-15"

@@ -6,6 +6,7 @@ from django.contrib.auth.models import Permission, User
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
+from django.utils import timezone
 
 from example_project.bookshop import orders as bookshop
 from example_project.payments.factories import OrderFactory
@@ -89,6 +90,38 @@ def test_a_paid_row_offers_no_booking_and_no_row_takes_a_query(admin_client, adm
     assert (f'{find_form(unpaid)}"' in page, f'{find_form(paid)}"' in page) == (True, False)
     lists = [admin_client.get(find_list(unpaid), {"paid": each}).context["cl"] for each in ("no", "yes")]
     assert [each.result_count for each in lists] == [2, 1]
+
+
+@every_app
+def test_the_form_of_what_was_paid_meanwhile_offers_no_booking(admin_client, admin_user, app):
+    unpaid = add_unpaid(app, admin_user)
+    assert 'value="Book"' in admin_client.get(find_form(unpaid)).text
+    add_payment(unpaid, status="paid")
+    page = admin_client.get(find_form(unpaid)).text
+    assert ('value="Book"' in page, "cannot be booked now" in page) == (False, True)
+
+
+def test_a_refused_payout_does_not_ask_for_its_transfer(admin_client, admin_user):
+    payout = add_unpaid("payouts", admin_user)
+    assert "Make the transfer" in admin_client.get(find_form(payout)).text
+    add_payment(payout, reference="of-a-task")
+    page = admin_client.post(find_form(payout), {"payout": payout.pk}).text
+    assert ("Do not pay it by hand" in page, "Make the transfer" in page) == (True, False)
+
+
+def test_a_booked_payout_still_shows_the_account_for_its_transfer(admin_client, admin_user):
+    payout = add_unpaid("payouts", admin_user)
+    payouts.Payee.objects.update(account="account-of-ann")
+    assert admin_client.post(find_form(payout), {"payout": payout.pk}).status_code == 302
+    assert "account-of-ann" in admin_client.get(f"{find_list(payout)}{payout.pk}/change/").text
+
+
+def test_a_transfer_for_the_club_is_not_booked_for_a_period_that_has_ended(admin_client, admin_user):
+    order = bookshop.place(admin_user.pk, "club")
+    now = timezone.localtime()
+    sent = {"order": order.pk, "received_amount": "15", "paid_until_0": f"{now:%F}", "paid_until_1": f"{now:%T}"}
+    assert "This time has passed" in admin_client.post(find_form(order), sent).text
+    assert order.status == "open"
 
 
 @pytest.mark.parametrize(("fields", "is_offered"), [({"is_canceled": True}, False), ({}, True)])

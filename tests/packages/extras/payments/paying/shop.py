@@ -85,7 +85,7 @@ class Shop:
         payments = self.model._meta.get_field("payment").related_model
         cents = self.read_price(order)
         amounts = {"amount": cents, "received_amount": f"{cents / 100:.2f}"}  # Each recipe reads one of these.
-        club = {"paid_until_0": "2031-01-01", "paid_until_1": "00:00"}
+        club = {"paid_until_0": "2099-01-01", "paid_until_1": "00:00"}
         return add_in_the_admin(payments, order=order.pk, status="paid", **amounts, **club)
 
     def list_own_actions(self, visit):
