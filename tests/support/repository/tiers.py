@@ -61,6 +61,9 @@ SAMPLES = (
     f"{_VISITS}/test_slow_answers.py::test_she_corrects_a_typo_before_the_answer[chromium]",
     f"{_VISITS}/test_back.py::test_she_goes_back_and_orders_something_else[anew-",
     f"{_VISITS}/test_pages_that_stay.py::test_she_orders_two_things_with_a_double_click_each[htmx2-chromium]",
+    f"{_VISITS}/test_same_entry.py::test_after_a_504_she_enters_the_same_into_a_widget_that_back_has_emptied[flatpickr-chromium]",
+    f"{_VISITS}/test_resets.py::test_a_chat_saves_each_message_after_a_lost_answer[chromium]",
+    f"{_VISITS}/test_renewal.py::test_the_recipe_counts_each_quick_press[chromium]",
 )
 """``--narrow`` also keeps the tests whose ids begin so: a worker of each queue, the recipes' ledger, the failures of
 Redis, whose client the README's command lacks, a decision, and the main visits of forms."""

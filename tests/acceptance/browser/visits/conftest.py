@@ -4,13 +4,13 @@ import subprocess
 
 import pytest
 
-from tests.support.processes.browser import find_program, start_chromium, start_firefox
+from tests.support.processes.browser import find_program, start_chromium, start_firefox, start_webkit
 from tests.support.timing.waiting import eventually
 
 from .gateway import Gateway, serving
 from .person import Person
 from .shop import PACKAGES, Shop
-from .windows import ChromiumWindow, FirefoxWindow
+from .windows import ChromiumWindow, StandardWindow, WebKitWindow
 
 
 @pytest.fixture(scope="session")
@@ -26,18 +26,27 @@ def node_modules(tmp_path_factory):
 @pytest.fixture(scope="module")
 def chromium(tmp_path_factory):
     with start_chromium(tmp_path_factory.mktemp("profile"), waits_for_pages=False) as driver:
+        driver.set_window_size(1280, 900)
         yield ChromiumWindow(driver)
 
 
 @pytest.fixture(scope="module")
 def firefox(tmp_path_factory):
     with start_firefox(tmp_path_factory.mktemp("profile")) as driver:
-        yield FirefoxWindow(driver)
+        driver.set_window_size(1280, 900)
+        yield StandardWindow(driver)
+
+
+@pytest.fixture(scope="module")
+def webkit(tmp_path_factory):
+    """It keeps its size, because without a window manager, its driver would wait for a new one for ever."""
+    with start_webkit(tmp_path_factory.mktemp("profile")) as driver:
+        yield WebKitWindow(driver)
 
 
 @pytest.fixture
 def browser_name():
-    """``in_both_browsers`` overrides this."""
+    """``in_both_browsers`` and ``in_three_browsers`` override this."""
     return "chromium"
 
 

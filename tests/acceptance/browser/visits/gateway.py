@@ -1,8 +1,10 @@
-"""A server in the test's process, behind a gateway that can hold an answer back, or lose it."""
+"""A server in the test's process, behind a gateway that can hold an answer back, lose it, or resend a request."""
 
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import closing, contextmanager
+from io import BytesIO
 from socketserver import ThreadingMixIn
 from uuid import uuid4
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
@@ -27,6 +29,8 @@ class Gateway:
         self.answers.set()
         self.loses: str | None = None
         """What is lost of the next submission, "request" or "response". The browser gets 504."""
+        self.resends = False
+        """Django gets the next submission twice, and the browser gets the response that is ready first."""
         self.forbids_keeping = False
         """Makes the browser fetch a page anew after Back."""
 
@@ -48,6 +52,9 @@ class Gateway:
         self.arrived.append(environ["PATH_INFO"])
         if lost == "request":
             environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))
+        elif self.resends:
+            self.resends = False
+            response = self._ask_django_twice(environ)
         else:
             response = self._ask_django(environ)
         status, headers, body = TIMED_OUT if lost else response
@@ -59,6 +66,13 @@ class Gateway:
         head = []
         with closing(self.application(environ, lambda *parts: head.extend(parts))) as response:
             return *head, b"".join(response)
+
+    def _ask_django_twice(self, environ):
+        body = environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))
+        pool = ThreadPoolExecutor()
+        calls = [pool.submit(self._ask_django, environ | {"wsgi.input": BytesIO(body)}) for _ in range(2)]
+        pool.shutdown(wait=False)
+        return next(as_completed(calls)).result()
 
     def is_idle(self) -> bool:
         return len(self.statuses) == len(self.arrived)

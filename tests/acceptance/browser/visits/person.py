@@ -17,6 +17,7 @@ from .shop import Shop, list_saved
 from .windows import Point, Window
 
 in_both_browsers = pytest.mark.parametrize("browser_name", ["chromium", "firefox"])
+in_three_browsers = pytest.mark.parametrize("browser_name", ["chromium", "firefox", "webkit"])
 
 _HAS_ANSWERS = "document.readyState === 'complete' && !window.probe?.pending"
 _IS_DRAWN = """!document.querySelector(
@@ -99,6 +100,11 @@ class Person:
         self.click(selector)
         self.window.select_all()
         self.press(text)
+
+    def shows(self, selector: str = "[name=name]") -> str:
+        """Return the value of a field."""
+        self.find(selector)
+        return str(self.window.ask("return document.querySelector(arguments[0]).value", selector))
 
     def upload(self, folder: Path, *names: str) -> None:
         """Choose files of these names in Dropzone's dialog."""

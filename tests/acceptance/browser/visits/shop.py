@@ -23,6 +23,10 @@ PACKAGES = (
     "@hotwired/turbo@8.0.23",
     "dropzone@6.3.5",
     "jquery@4.1.0",
+    "axios@1.23.0",
+    "flatpickr@4.6.13",
+    "quill@2.0.3",
+    "tinymce@8.12.0",
 )
 LIBRARIES = {
     "htmx2": "htmx2/dist/htmx.js",
@@ -30,6 +34,10 @@ LIBRARIES = {
     "turbo": "@hotwired/turbo/dist/turbo.es2017-umd.js",
     "dropzone": "dropzone/dist/dropzone-min.js",
     "jquery": "jquery/dist/jquery.js",
+    "axios": "axios/dist/axios.js",
+    "flatpickr": "flatpickr/dist/flatpickr.js",
+    "quill": "quill/dist/quill.js",
+    "tinymce": "tinymce/tinymce.min.js",
 }
 HTMX = ("htmx2", "htmx4")
 
@@ -56,6 +64,11 @@ NEW_TOKEN_WITH_EACH_CLICK = """
 
 def form(inner: str = EMPTY + BUTTON, attributes: str = "") -> str:
     return f'<form id="f" method="post" {attributes}>{inner}</form>'
+
+
+def on_submit(code: str) -> str:
+    """Return a script that handles the form's submit event in the place of the browser."""
+    return f"<script>f.addEventListener('submit', async (event) => {{ event.preventDefault(); {code} }})</script>"
 
 
 def rows(attributes: str = "") -> str:
@@ -151,7 +164,7 @@ class Shop:
         return thank
 
     def add_staying_form(
-        self, inner: str = EMPTY + BUTTON, attributes: str = "", *, beside: str = "", post=save
+        self, inner: str = EMPTY + BUTTON, attributes: str = "", *, beside: str = "", post=save, **policy
     ) -> str:
         """Add a form that the library sends without leaving the page."""
 
@@ -162,7 +175,7 @@ class Shop:
         if self.library in SENDERS:
             beside += f"<script>f.onsubmit = (event) => (event.preventDefault(), {SENDERS[self.library]})</script>"
         html = form(inner, f"{STAYS} {attributes}") + RESULT + beside
-        return self.add_form(html, post_for_turbo if self.library == "turbo" else post)
+        return self.add_form(html, post_for_turbo if self.library == "turbo" else post, **policy)
 
     def link_away(self) -> str:
         return f'<a href="{self.add_page("<h1>Basket</h1>")}">Basket</a>'

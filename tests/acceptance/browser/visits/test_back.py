@@ -2,7 +2,7 @@
 
 import pytest
 
-from .person import Doubled, in_both_browsers, still
+from .person import Doubled, in_both_browsers, in_three_browsers, still
 from .shop import (
     BUTTON,
     EMPTY,
@@ -34,7 +34,7 @@ def order_form(browser_name):
     return form((FILLED if browser_name == "firefox" else EMPTY) + BUTTON)
 
 
-@in_both_browsers
+@in_three_browsers
 @kept_or_anew
 def test_she_goes_back_and_sends_the_same(person, shop, order_form, back):
     person.open(shop.add_form(order_form), back=back)
@@ -106,7 +106,7 @@ def test_she_goes_back_and_tries_another_save_button(person, shop):
     person.has_saved("tea")
 
 
-@in_both_browsers
+@in_three_browsers
 @kept_or_anew
 def test_she_approves_goes_back_and_rejects(person, shop, back):
     person.open(shop.add_form(form(HIDDEN + choices("approve", "reject"))), back=back)
@@ -163,7 +163,7 @@ def test_she_goes_back_and_changes_the_form_through_a_widget(person, shop, widge
     person.has_saved("tea", "milk")
 
 
-@in_both_browsers
+@in_three_browsers
 @pytest.mark.parametrize("library", ["turbo", *HTMX])
 def test_she_goes_back_to_a_boosted_form_and_sends_the_same(person, shop):
     person.open(shop.add_form(form(FILLED + BUTTON, BOOSTED)))

@@ -11,7 +11,7 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.support.timing.waiting import eventually
 
-from .person import Blocked, Doubled, in_both_browsers, still
+from .person import Blocked, Doubled, in_both_browsers, in_three_browsers, still
 from .shop import (
     BUTTON,
     EMPTY,
@@ -41,7 +41,7 @@ ONLY_TEA = HIDDEN + '<input type="hidden" name="name" value="tea">' + BUTTON
 # --- The next order ---
 
 
-@in_both_browsers
+@in_three_browsers
 @pytest.mark.parametrize("library", [*HTMX, "turbo", *SENDERS])
 def test_she_orders_two_things_with_a_double_click_each(person, shop):
     person.open(shop.add_staying_form())

@@ -1,10 +1,12 @@
 """The recipes of docs/how-to/forms.md for htmx, Dropzone and an iframe, as they are printed, and how each fails."""
 
 import threading
+from functools import wraps
 
 import pytest
 from django import forms
-from django.views.decorators.cache import cache_page, never_cache
+from django.http import HttpResponse
+from django.views.decorators.cache import never_cache
 from django.views.decorators.clickjacking import xframe_options_exempt
 from django.views.decorators.csrf import csrf_exempt
 
@@ -226,6 +228,22 @@ def book(request):
     return render(request, f'<form method="post">{HIDDEN}{button}</form>').render()
 
 
+def behind_a_cdn(view):
+    """The tag keeps a page out of Django's cache, but a CDN goes by the headers alone."""
+    kept = []
+
+    @wraps(view)
+    def serve(request):
+        if request.method == "GET" and kept:
+            return HttpResponse(kept[0])
+        response = view(request)
+        if request.method == "GET" and "no-store" not in response.get("Cache-Control", ""):
+            kept.append(response.content)
+        return response
+
+    return serve
+
+
 @pytest.fixture
 def embed(person, shop):
     """Return the address of a page that has the recipe's view in a frame, behind a cache."""
@@ -235,7 +253,7 @@ def embed(person, shop):
         decorators = csrf_exempt, xframe_options_exempt, never_cache, idempotent_view, by_user_or_session
         names = {each.__name__: each for each in decorators} | {"from_form": from_form, "handle": book}
         exec(recipe, names := names | {"__name__": "shop.views"})
-        address = shop.add(cache_page(60)(names["book"]))
+        address = shop.add(behind_a_cdn(names["book"]))
         return shop.add_page(f'<iframe src="http://shop.test:{person.port}{address}"></iframe>')
 
     return embed

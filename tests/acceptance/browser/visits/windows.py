@@ -15,7 +15,6 @@ type Point = tuple[int, int]
 class Window[Driver: WebDriver](ABC):
     def __init__(self, driver: Driver) -> None:
         self.driver = driver
-        driver.set_window_size(1280, 900)
         self._empty_tab = driver.current_window_handle
 
     def open_tab(self) -> None:
@@ -78,7 +77,9 @@ class ChromiumWindow(Window[Chrome]):
         self.driver.execute_cdp_cmd(command, parameters)
 
 
-class FirefoxWindow(Window[WebDriver]):
+class StandardWindow(Window[WebDriver]):
+    """Firefox and WebKit take the actions of the WebDriver standard."""
+
     def click(self, point: Point) -> None:
         actions = ActionChains(self.driver, duration=0)
         actions.w3c_actions.pointer_action.move_to_location(*point).click()
@@ -90,3 +91,9 @@ class FirefoxWindow(Window[WebDriver]):
     def select_all(self) -> None:
         command = Keys.COMMAND if self.driver.capabilities["platformName"] == "mac" else Keys.CONTROL
         ActionChains(self.driver).key_down(command).send_keys("a").key_up(command).perform()
+
+
+class WebKitWindow(StandardWindow):
+    def open_tab(self) -> None:
+        """A click in a second tab would never return."""
+        self.driver.switch_to.new_window("window")
