@@ -39,6 +39,15 @@ part_lint() {
     tox run-parallel --parallel=3 --parallel-no-spinner -e lint,docs,dist
 }
 
+# The format, the linter and the types of our JavaScript, and the rule of forms.js.
+part_javascript() {
+    install_node
+    cd tests/javascript
+    npm ci --ignore-scripts --no-audit --no-fund
+    npm run lint
+    npm test
+}
+
 part_soak() { # only with --all
     install_project
     install_clusters
@@ -71,6 +80,7 @@ part_thorough() {
     if $everything; then
         install_galera
         install_promtool
+        install_webkit
         install_packages gettext
     fi
     IDEMPOTENCY_POSTGRES=18 tox run -e py315-django61-thorough -- -q -n3 "$(durations)" "${THOROUGH[@]}"

@@ -70,7 +70,17 @@ install_redis() { have redis-server || install_packages redis-server; }
 install_browser() {
     install_packages chromium chromium-driver firefox-esr
     have geckodriver || PATH+=:$(.venv/bin/python -m example_project.conda_forge geckodriver 0.37)/bin
-    [[ $(node --version 2>/dev/null) == v26.* ]] || PATH=$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin:$PATH
+    install_node
+}
+
+# WebKit cannot run without a display.
+install_webkit() { install_packages webkit2gtk-driver xvfb; }
+
+install_node() {
+    if [[ $(node --version 2>/dev/null) != v26.* ]]; then
+        install_project
+        PATH=$(.venv/bin/python -m example_project.conda_forge nodejs 26)/bin:$PATH
+    fi
 }
 
 # Only the program, without the server of Prometheus and what that depends on.

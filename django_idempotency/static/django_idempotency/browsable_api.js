@@ -1,7 +1,9 @@
 // Sends a key with the forms of the REST framework's browsable API. Each page has its own, so a double click acts once.
 (function ($, { header, key }) {
   $.ajaxPrefilter((options, _original, request) => {
-    if (!options.crossDomain) request.setRequestHeader(header, key);
+    if (!options.crossDomain) {
+      request.setRequestHeader(header, key);
+    }
   });
 
   function show(request) {

@@ -51,8 +51,15 @@ async function startOrder(isProtected) {
     const customer = JSON.parse(response.text);
     facts = NOTHING;
     order = {
-      id: customer.order, token: customer.token, key: crypto.randomUUID(), isProtected,
-      isPaid: false, isRefused: false, said: "no answer", attempts: [], facts,
+      id: customer.order,
+      token: customer.token,
+      key: crypto.randomUUID(),
+      isProtected,
+      isPaid: false,
+      isRefused: false,
+      said: "no answer",
+      attempts: [],
+      facts,
     };
     localStorage.setItem("order", JSON.stringify(order));
   }
@@ -82,7 +89,12 @@ async function send(trouble = "nothing") {
   show();
   const response = await ask(`${order.isProtected ? "api" : "unprotected"}/orders/${order.id}/pay/`, {
     method: "POST",
-    headers: { ...authHeaders(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
+    headers: {
+      ...authHeaders(),
+      "Content-Type": "application/json",
+      "Idempotency-Key": order.key,
+      "Goes-Wrong": trouble,
+    },
     body: JSON.stringify({ card: "good", amount: PRICE }),
     keepalive: true, // The request arrives even if the page is left.
   });
