@@ -5,7 +5,6 @@ from functools import wraps
 
 import pytest
 from django import forms
-from django.http import HttpResponse
 from django.views.decorators.cache import never_cache
 from django.views.decorators.clickjacking import xframe_options_exempt
 from django.views.decorators.csrf import csrf_exempt
@@ -235,10 +234,10 @@ def behind_a_cdn(view):
     @wraps(view)
     def serve(request):
         if request.method == "GET" and kept:
-            return HttpResponse(kept[0])
+            return kept[0]
         response = view(request)
         if request.method == "GET" and "no-store" not in response.get("Cache-Control", ""):
-            kept.append(response.content)
+            kept.append(response)
         return response
 
     return serve
