@@ -158,7 +158,7 @@ def test_a_person_answers_the_call_with_permission_reason_and_history(db, no_ope
     assert decide(staff("view", "change", username="other"), key, slug, result="1").status_code == 403
     assert set(decide(person, key, slug, result="{", reason="").context["form"].errors) == {"result", "reason"}
     assert "has changed" in told(decide(person, key, slug, result="1", owner_token=uuid4()))
-    assert "Enter a corrected one" in told(decide(person, key, slug, result='"po_1"'))
+    assert "enter a corrected one" in told(decide(person, key, slug, result='"po_1"'))
     key = now(key)
     assert "is finished" in told(decide(person, key, slug, result='{"id": "po_1"}'))
     assert (now(key).response_status, stored_response(now(key)).body) == (status, b'{"id":"po_1"}')
