@@ -3,7 +3,7 @@
 import pytest
 
 from .person import Blocked, Doubled, in_three_browsers, still
-from .shop import BUTTON, EMPTY, HIDDEN, form
+from .shop import BUTTON, EMPTY, HIDDEN, form, on_submit, save
 from .widgets import WIDGETS
 
 STREET = '<input name="street">'
@@ -95,7 +95,7 @@ PIN = '<input id="pin" name="pin" {}>'
 SHOW = """<button type="button" id="show" onclick="pin.type = 'text'">Show</button>"""
 ADD = """<span id="slot"></span>
     <button type="button" id="add" onclick="slot.innerHTML = '<input id=pin name=pin type=password>'">Add</button>"""
-MASK = '<input type="hidden" name="code"><input id="pin" autocomplete="one-time-code" oninput="f.code.value = value">'
+MASK = '<input type="hidden" name="code"><input id="pin" {}="f.code.value = value">'
 SECRETS = {
     "password": (PIN.format('type="password"'), ""),
     "shown_password": (PIN.format('type="password"') + SHOW, ""),
@@ -103,7 +103,9 @@ SECRETS = {
     "new_password": (PIN.format('autocomplete="new-password"'), ""),
     "card": (PIN.format('autocomplete="billing cc-csc"'), ""),
     "code": (PIN.format('autocomplete="one-time-code"'), ""),
-    "mask_of_a_code": (MASK, ""),
+    "mask_of_a_code": (MASK.format('autocomplete="one-time-code" oninput'), ""),
+    "mask_of_a_password": (MASK.format('type="password" onchange'), ""),
+    "mask_off": (MASK.format('autocomplete="off" oninput'), ""),
     "off": (PIN.format('autocomplete="OFF"'), ""),
     "form_off": (PIN.format(""), 'autocomplete="off"'),
     "editor_in_form_off": ('<p id="pin" contenteditable>PIN</p>', 'autocomplete="off"'),
@@ -133,6 +135,14 @@ def test_the_tab_stores_the_hash_of_an_entry_only_without_a_secret(person, shop,
     person.order("milk")
     person.find("#thanks")
     assert count_stored_hashes(person) > 0
+
+
+def test_a_secret_stays_out_of_the_tab_when_the_page_removes_its_field(person, shop):
+    script = on_submit("const body = new FormData(f); pin.remove(); fetch('', { method: 'POST', body })")
+    person.open(shop.add_form(form(EMPTY + PIN.format('autocomplete="off"') + BUTTON) + script, save))
+    person.fill("4711", "#pin")
+    person.order("tea")
+    assert count_stored_hashes(person) == 0
 
 
 # --- The prices ---

@@ -45,6 +45,31 @@ def test_she_corrects_a_typo_after_the_409_for_a_request_that_a_gateway_has_rese
     person.has_saved("te")
 
 
+@pytest.mark.parametrize("library", ["fetch"])
+def test_the_refusal_of_her_first_click_is_an_answer_even_after_a_409_for_the_second(person, shop, gateway):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def decline_tea_slowly(request):
+        if request.POST["name"] != "tea":
+            return save(request)
+        has_begun.set()
+        may_end.wait(60)
+        save(request, "declined")
+        return HttpResponse("Declined", status=402)
+
+    person.open(shop.add_staying_form(post=decline_tea_slowly, duplicates_wait=False))
+    person.fill("tea")
+    person.click("#go")
+    assert has_begun.wait(60)
+    person.click("#go")
+    eventually(lambda: gateway.statuses == [409], "the second click is refused")
+    eventually(lambda: person.window.ask("return probe.pending") == 1, "the page has seen that")
+    may_end.set()
+    person.settle()
+    person.order("milk")
+    person.has_saved("declined", "milk")
+
+
 @in_three_browsers
 @pytest.mark.parametrize("library", ["jquery"])
 @pytest.mark.parametrize("first", ["", "[name=name]"], ids=["at_once", "after_a_look_at_the_form"])
