@@ -105,6 +105,6 @@ def test_the_refusal_of_a_graphql_view_names_the_way_out(view):
 
 @pytest.mark.parametrize("is_decorated", [False, True])
 def test_protect_names_the_guide_and_advises_no_mixin(view, is_decorated):
-    with pytest.raises(ImproperlyConfigured, match=r"how-to/frameworks\.md") as refused:
+    with pytest.raises(ImproperlyConfigured, match="Django Ninja, GraphQL and async views") as refused:
         protect([path("graphql/", csrf_exempt(view) if is_decorated else view)], mode="atomic")
     assert "IdempotencyMixin" not in str(refused.value)
