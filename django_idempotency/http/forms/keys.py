@@ -27,10 +27,16 @@ def is_key_of_form(key: str, policy: ResolvedPolicy, body: Body) -> bool:
     """
     if policy.key is from_form:
         return True
-    if isinstance(body, JsonBody):
+    # The pattern stops at each quotation mark, so a large document is first searched for the bare name.
+    if isinstance(body, JsonBody) and FORM_FIELD.encode() in body.raw:
         found = _IN_JSON.search(body.raw)
         return found is not None and found[1] == key.encode()
     return isinstance(body, FormBody | MultipartBody) and (FORM_FIELD, key) in body.fields
+
+
+def read_former_key(body: Body) -> str | None:
+    """Return the key that ``forms.js`` has replaced after Back. It adds this field only if the browser sends a form."""
+    return dict(body.fields).get("_idempotency_former_key") if isinstance(body, FormBody | MultipartBody) else None
 
 
 def read_key_of_test(request: HttpRequest, policy: ResolvedPolicy) -> str | None:

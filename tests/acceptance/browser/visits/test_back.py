@@ -1,6 +1,7 @@
 """The Back button, which shows a page that the browser has kept, or fetches it anew, with a new key."""
 
 import pytest
+from django.shortcuts import redirect
 
 from .person import Doubled, in_both_browsers, in_three_browsers, still
 from .shop import (
@@ -57,6 +58,48 @@ def test_she_goes_back_and_orders_something_else(person, shop, order_form, back)
     person.go_back()
     person.send()
     person.has_saved("tea", "milk")
+
+
+def add_form_with_errors(shop, **policy):
+    """Only tea can be ordered. Each page of errors has a heading with the refused name as its id."""
+    thanks = shop.add_page('<h1 id="thanks">Thanks</h1>')
+
+    def post(request):
+        name = request.POST["name"]
+        if name == "tea":
+            save(request)
+            return redirect(thanks)
+        page = shop.show(request, f'<h1 id="{name}">Errors</h1>' + form())
+        page.status_code = 400
+        return page
+
+    return shop.add_form('<h1 id="first">Order</h1>' + form(), post, **policy)
+
+
+@in_three_browsers
+@pytest.mark.parametrize("mode", ["atomic", "at_most_once"])
+def test_she_orders_on_a_page_of_errors_goes_back_twice_and_makes_the_same_correction(person, shop, mode):
+    person.open(add_form_with_errors(shop, mode=mode))
+    person.order("tee")
+    person.find("#tee")
+    person.order("tea")
+    person.go_back(leaving="#thanks", to="#tee")
+    person.go_back(leaving="#tee", to="#first")
+    person.order("tea")
+    person.has_saved("tea")
+    assert "sent before" in person.read("h1")
+
+
+@kept_or_anew
+def test_she_goes_back_from_errors_corrects_the_first_page_and_sends_that_again(person, shop, back):
+    person.open(add_form_with_errors(shop, mode="at_most_once"), back=back)
+    person.order("tee")
+    person.go_back(leaving="#tee", to="#first")
+    person.order("tea")
+    person.go_back(leaving="#thanks", to="#first")
+    person.order("tea")
+    person.find("#thanks")
+    person.has_saved("tea")
 
 
 def test_the_new_key_after_back_is_a_uuid_even_without_https(person, shop):

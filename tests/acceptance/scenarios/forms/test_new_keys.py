@@ -2,6 +2,7 @@
 
 from io import StringIO
 from types import SimpleNamespace
+from uuid import uuid4
 
 import pytest
 from django.core.management import call_command
@@ -174,6 +175,34 @@ def test_the_first_page_can_be_corrected_while_later_ones_have_only_errors(shop,
     shop.add()
     click("worse", read_key(click("wrong")))
     assert (click("right").status_code, rows()) == (302, 1)
+
+
+@pytest.mark.parametrize("mode", [*MODES, pytest.param("at_most_once", marks=wide)])
+def test_a_key_of_the_script_gets_422_if_its_former_key_has_led_to_the_order(shop, click, mode):
+    shop.add(mode)
+    click("right", read_key(click("wrong")))
+    key = str(uuid4())
+    answers = [problem(click("right", key, _idempotency_former_key=FIRST_KEY)) for _ in range(2)]
+    assert (answers, rows(), IdempotencyKey.objects.filter(key=key).count()) == (["key-reused"] * 2, 1, 0)
+
+
+@wide
+@pytest.mark.parametrize("mode", [*MODES, "at_most_once"])
+@pytest.mark.parametrize(("sent_before", "orders"), [("wrong", 1), ("right", 2)])
+def test_a_key_of_the_script_orders_if_no_page_of_errors_has(shop, click, mode, sent_before, orders):
+    shop.add(mode)
+    click(sent_before)
+    key = str(uuid4())
+    first, again = (click("right too", key, _idempotency_former_key=FIRST_KEY) for _ in range(2))
+    assert_replays(again, first)
+    assert rows() == orders
+
+
+@wide
+@pytest.mark.parametrize("former_key", ["", "unknown", "\0 ü" * 1000], ids=["empty", "unknown", "no_key"])
+def test_a_former_key_without_a_record_changes_nothing(shop, click, former_key):
+    shop.add()
+    assert (click("right", _idempotency_former_key=former_key).status_code, rows()) == (302, 1)
 
 
 @wide

@@ -194,6 +194,8 @@ class Page:
     """The name that was ordered under the key."""
     key_of_script: str | None = None
     """The key that forms.js has made, which it also restores after Back."""
+    former_key: str | None = None
+    """The key that forms.js has replaced after Back."""
 
     @property
     def sent_key(self):
@@ -223,9 +225,7 @@ class Visit:
         steps += [self.order, self.order, self.send_again, self.go_back, self.open_anew]
         steps += [self.correct_and_come_back, self.wait]
         if not self.shop.page_stays:
-            steps += [self.find_it_sold_out]
-            if not self.shop.has_forms_js:  # The manual warns that the script gives a retyped field a new key.
-                steps += [self.correct_twice_and_go_back_twice]
+            steps += [self.find_it_sold_out, self.correct_twice_and_go_back_twice]
         if self.shop.mode is not IdempotencyMode.PHASED:  # There, only an operation may act.
             steps += [self.send_partly_right]
         if self.shop.replays_errors and not self.shop.sends_time:  # Only equal clicks are known to be one.
@@ -368,10 +368,12 @@ class Visit:
         self.intended.append(self.page.name)
         self.spent_keys.add(self.page.sent_key)
 
-    def is_key_spent(self, key=None):
+    def is_key_spent(self):
+        return self.is_spent(self.page.sent_key) or any(map(self.is_spent, self.new_keys[self.page.former_key]))
+
+    def is_spent(self, key):
         """The manual says that a key is spent once that of a later page of errors is."""
-        key = key or self.page.sent_key
-        return key in self.spent_keys or any(map(self.is_key_spent, self.new_keys[key]))
+        return key in self.spent_keys or any(map(self.is_spent, self.new_keys[key]))
 
     def expect_refusal(self, responses):
         self.surprises += [each for each in responses if each.status_code not in (422, 410)]  # Ten 422s lock the key.
@@ -400,6 +402,7 @@ class Visit:
         """Click once or twice, and return the responses."""
         page = self.page
         if self.shop.has_forms_js and page.sent not in (None, page.name):
+            page.former_key = None if self.shop.page_stays else page.sent_key
             page.key_of_script, page.ordered = str(uuid4()), None
         page.sent = page.name
         how = self.random.choice(["once", "once", "twice", "twice at the same time"])
@@ -411,6 +414,8 @@ class Visit:
 
     def fill_in(self, captcha="solved", **fields):
         fields |= {"_idempotency_key": self.page.sent_key, "name": self.page.name, "h-captcha-response": captcha}
+        if self.page.former_key:
+            fields["_idempotency_former_key"] = self.page.former_key
         if self.shop.sends_time:
             fields["time"] = uuid4()
         return fields
