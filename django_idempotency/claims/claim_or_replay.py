@@ -302,10 +302,11 @@ def _accept_claim(attempt: Claim, request: KeyedRequest) -> None:
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
         attempt.roll_back_and_release()
         raise TooLate(request.present_age, attempt.policy.retention.total_seconds())
-    former = attempt.store.find(record_id(request.scope, request.former_key)) if request.former_key else None
-    if former is not None and corrections.has_led_to_effect(former, attempt):
+    try:
+        corrections.check_former_keys(request.former_keys, attempt)
+    except KeyReused, DatabaseFailure:
         attempt.roll_back_and_release()
-        raise KeyReused
+        raise
     # Not INFO: a log handler that writes to the database would do so in the transaction of each request.
     logger.debug("%s is claimed.", attempt.row.id)
     attempt.prepare_handler(arrival)

@@ -14,9 +14,9 @@ brings an old one. Follow Ann, whose first page has the key K1:
    browser drops that response with its cookie, so ``messages.py`` queues the message again for the replay.
 5. She goes Back twice, and corrects the first page again. The record of K1 names K2, under which she has ordered, so
    she gets 422, and no second order. ``problem_page.py`` tells her what to do. ``forms.js`` would give that change a
-   new key, so it also sends K1, as the *former key*.
+   new key, so it also sends K1, as a *former key*.
 
-``claims/`` reads no page and no form. It gets these facts: ``is_of_form`` and ``former_key`` of a ``KeyedRequest``, the
-``special_key`` and the idle page of a ``HandlerResult``, and the notes of the record. ``claims/corrections.py`` acts on
-them in steps 3 and 5.
+``claims/`` reads no page and no form. It gets these facts: ``is_of_form`` and ``former_keys`` of a ``KeyedRequest``,
+the ``special_key`` and the idle page of a ``HandlerResult``, and the notes of the record. ``claims/corrections.py``
+acts on them in steps 3 and 5.
 """

@@ -17,6 +17,8 @@ from ..requests import read_key
 is_from_test_client: ContextVar[bool] = ContextVar("django_idempotency_is_from_test_client", default=False)
 """Whether one of the clients in ``testing/`` is sending the request."""
 
+_MOST_FORMER_KEYS = 5
+
 _IN_JSON = re.compile(rb'"%b"\s*:\s*"([^"]*)"' % FORM_FIELD.encode())
 
 
@@ -34,9 +36,10 @@ def is_key_of_form(key: str, policy: ResolvedPolicy, body: Body) -> bool:
     return isinstance(body, FormBody | MultipartBody) and (FORM_FIELD, key) in body.fields
 
 
-def read_former_key(body: Body) -> str | None:
-    """Return the key that ``forms.js`` has replaced after Back. It adds this field only if the browser sends a form."""
-    return dict(body.fields).get("_idempotency_former_key") if isinstance(body, FormBody | MultipartBody) else None
+def read_former_keys(body: Body) -> tuple[str, ...]:
+    """Return the latest keys that ``forms.js`` has replaced after Back. They are few, since each is looked up."""
+    fields = dict(body.fields) if isinstance(body, FormBody | MultipartBody) else {}
+    return tuple(fields.get("_idempotency_former_keys", "").split()[-_MOST_FORMER_KEYS:])
 
 
 def read_key_of_test(request: HttpRequest, policy: ResolvedPolicy) -> str | None:

@@ -90,6 +90,32 @@ def test_she_orders_on_a_page_of_errors_goes_back_twice_and_makes_the_same_corre
     assert "sent before" in person.read("h1")
 
 
+def test_the_refusal_stays_if_she_changes_the_page_again(person, shop):
+    person.open(add_form_with_errors(shop))
+    person.order("tee")
+    person.find("#tee")
+    person.order("tea")
+    person.go_back(leaving="#thanks", to="#tee")
+    for name in ("tea", "teas", "tea"):
+        person.go_back(to="#first")
+        person.order(name)
+    person.has_saved("tea")
+
+
+@still(Doubled, "No record names the key that the script has made for the second page.")
+def test_she_orders_after_back_on_a_page_of_errors_and_again_on_the_first_page(person, shop):
+    person.open(add_form_with_errors(shop))
+    for name in ("tee", "te"):
+        person.order(name)
+        person.find(f"#{name}")
+    person.go_back(leaving="#te", to="#tee")
+    person.order("tea")
+    person.go_back(leaving="#thanks", to="#tee")
+    person.go_back(leaving="#tee", to="#first")
+    person.order("tea")
+    person.has_saved("tea")
+
+
 @kept_or_anew
 def test_she_goes_back_from_errors_corrects_the_first_page_and_sends_that_again(person, shop, back):
     person.open(add_form_with_errors(shop, mode="at_most_once"), back=back)

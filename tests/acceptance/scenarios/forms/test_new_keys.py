@@ -6,7 +6,7 @@ from uuid import uuid4
 
 import pytest
 from django.core.management import call_command
-from django.db import connection
+from django.db import OperationalError, connection
 from django.shortcuts import redirect, render
 
 from django_idempotency.claims import corrections
@@ -182,7 +182,7 @@ def test_a_key_of_the_script_gets_422_if_its_former_key_has_led_to_the_order(sho
     shop.add(mode)
     click("right", read_key(click("wrong")))
     key = str(uuid4())
-    answers = [problem(click("right", key, _idempotency_former_key=FIRST_KEY)) for _ in range(2)]
+    answers = [problem(click("right", key, _idempotency_former_keys=FIRST_KEY)) for _ in range(2)]
     assert (answers, rows(), IdempotencyKey.objects.filter(key=key).count()) == (["key-reused"] * 2, 1, 0)
 
 
@@ -193,16 +193,37 @@ def test_a_key_of_the_script_orders_if_no_page_of_errors_has(shop, click, mode, 
     shop.add(mode)
     click(sent_before)
     key = str(uuid4())
-    first, again = (click("right too", key, _idempotency_former_key=FIRST_KEY) for _ in range(2))
+    first, again = (click("right too", key, _idempotency_former_keys=FIRST_KEY) for _ in range(2))
     assert_replays(again, first)
     assert rows() == orders
+
+
+@wide
+@pytest.mark.parametrize("mode", [*MODES, "at_most_once"])
+def test_a_key_of_the_script_orders_after_two_pages_of_errors(shop, click, mode):
+    shop.add(mode)
+    click("worse", read_key(click("wrong")))
+    assert (click("right", str(uuid4()), _idempotency_former_keys=FIRST_KEY).status_code, rows()) == (302, 1)
+
+
+@wide
+@pytest.mark.parametrize("mode", [*MODES, "at_most_once"])
+def test_a_failed_search_for_a_former_key_leaves_the_new_key_free(shop, click, monkeypatch, mode):
+    def fail(keys, claim):
+        raise OperationalError("database is locked")
+
+    shop.add(mode)
+    with monkeypatch.context() as patch:
+        patch.setattr(corrections, "check_former_keys", fail)
+        assert click("right", _idempotency_former_keys="unknown").status_code == 503
+    assert (click("right", _idempotency_former_keys="unknown").status_code, rows()) == (302, 1)
 
 
 @wide
 @pytest.mark.parametrize("former_key", ["", "unknown", "\0 ü" * 1000], ids=["empty", "unknown", "no_key"])
 def test_a_former_key_without_a_record_changes_nothing(shop, click, former_key):
     shop.add()
-    assert (click("right", _idempotency_former_key=former_key).status_code, rows()) == (302, 1)
+    assert (click("right", _idempotency_former_keys=former_key).status_code, rows()) == (302, 1)
 
 
 @wide

@@ -194,8 +194,8 @@ class Page:
     """The name that was ordered under the key."""
     key_of_script: str | None = None
     """The key that forms.js has made, which it also restores after Back."""
-    former_key: str | None = None
-    """The key that forms.js has replaced after Back."""
+    former_keys: tuple[str, ...] = ()
+    """The keys that forms.js has replaced after Back."""
 
     @property
     def sent_key(self):
@@ -369,7 +369,12 @@ class Visit:
         self.spent_keys.add(self.page.sent_key)
 
     def is_key_spent(self):
-        return self.is_spent(self.page.sent_key) or any(map(self.is_spent, self.new_keys[self.page.former_key]))
+        return self.is_spent(self.page.sent_key) or any(map(self.has_led_to_order, self.page.former_keys[-5:]))
+
+    def has_led_to_order(self, key):
+        """A key that has only brought a page of errors has not ordered."""
+        later = self.new_keys[key]
+        return any(self.has_led_to_order(each) if self.new_keys[each] else each in self.spent_keys for each in later)
 
     def is_spent(self, key):
         """The manual says that a key is spent once that of a later page of errors is."""
@@ -402,7 +407,7 @@ class Visit:
         """Click once or twice, and return the responses."""
         page = self.page
         if self.shop.has_forms_js and page.sent not in (None, page.name):
-            page.former_key = None if self.shop.page_stays else page.sent_key
+            page.former_keys = () if self.shop.page_stays else (*page.former_keys, page.sent_key)
             page.key_of_script, page.ordered = str(uuid4()), None
         page.sent = page.name
         how = self.random.choice(["once", "once", "twice", "twice at the same time"])
@@ -414,8 +419,8 @@ class Visit:
 
     def fill_in(self, captcha="solved", **fields):
         fields |= {"_idempotency_key": self.page.sent_key, "name": self.page.name, "h-captcha-response": captcha}
-        if self.page.former_key:
-            fields["_idempotency_former_key"] = self.page.former_key
+        if self.page.former_keys:
+            fields["_idempotency_former_keys"] = " ".join(self.page.former_keys)
         if self.shop.sends_time:
             fields["time"] = uuid4()
         return fields
