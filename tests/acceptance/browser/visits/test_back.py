@@ -83,8 +83,9 @@ def test_she_orders_on_a_page_of_errors_goes_back_twice_and_makes_the_same_corre
     person.order("tee")
     person.find("#tee")
     person.order("tea")
-    person.go_back(leaving="#thanks", to="#tee")
-    person.go_back(leaving="#tee", to="#first")
+    person.find("#thanks")
+    person.window.ask("history.go(-2)")  # After a single Back, WebKit does not show the page of errors.
+    person.find("#first")
     person.order("tea")
     person.has_saved("tea")
     assert "sent before" in person.read("h1")
