@@ -59,6 +59,8 @@ class Person:
         self.gateway.forbids_keeping = back == "anew"
         self.window.ask("window.isLeft = true")
         self.window.driver.get(f"http://{host}:{self.port}{address}")
+        # Firefox may replace the empty page of a new tab by another empty one, which lacks the mark.
+        eventually(lambda: self.window.ask("return location.protocol") == "http:", address, pause=0.02)
         self.find("body")
 
     def reload(self) -> None:
