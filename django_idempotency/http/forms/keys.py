@@ -37,9 +37,10 @@ def is_key_of_form(key: str, policy: ResolvedPolicy, body: Body) -> bool:
 
 
 def read_former_keys(body: Body) -> tuple[str, ...]:
-    """Return the latest keys that ``forms.js`` has replaced after Back. They are few, since each is looked up."""
+    """Return the page's own key and the latest that ``forms.js`` has replaced. They are few, as each is looked up."""
     fields = dict(body.fields) if isinstance(body, FormBody | MultipartBody) else {}
-    return tuple(fields.get("_idempotency_former_keys", "").split()[-_MOST_FORMER_KEYS:])
+    keys = fields.get("_idempotency_former_keys", "").split()
+    return (*keys[:1], *keys[1:][-_MOST_FORMER_KEYS:])
 
 
 def read_key_of_test(request: HttpRequest, policy: ResolvedPolicy) -> str | None:

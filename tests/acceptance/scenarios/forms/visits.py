@@ -369,7 +369,7 @@ class Visit:
         self.spent_keys.add(self.page.sent_key)
 
     def is_key_spent(self):
-        return self.is_spent(self.page.sent_key) or any(map(self.has_led_to_order, self.page.former_keys[-5:]))
+        return self.is_spent(self.page.sent_key) or any(map(self.has_led_to_order, self.page.former_keys))
 
     def has_led_to_order(self, key):
         """A key that has only brought a page of errors has not ordered."""
